@@ -169,6 +169,15 @@ pub fn column_type(column: &str, kind: &str) -> String {
     })
 }
 
+/// The option that names the columns of a table.
+pub fn columns(names: &[String]) -> String {
+    COLUMNS.set_to(&match Caller::here() {
+        Caller::Command => shell_word(&names.join(",")),
+        Caller::Rust => format!("{names:?}.map(String::from).into()"),
+        Caller::Python | Caller::Node => Value::from(names).to_string(),
+    })
+}
+
 /// How to name the columns of a table whose rows end with a separator. `header` is the line of its header.
 pub fn trailing_column(header: Option<u64>) -> String {
     let header = header.map(|line| HEADER.with(line));

@@ -31,8 +31,10 @@ pub struct Choice {
 #[derive(Clone, Debug)]
 pub(crate) enum Setting {
     AsIs,
+    Columns(Vec<String>),
     Decimal(Decimal),
     Encoding(Encoding),
+    Header(u64),
     KeepAll,
     RecordsAt(String),
     Separator(u8),
@@ -50,6 +52,8 @@ impl Choice {
         for setting in self.settings.iter().cloned() {
             match setting {
                 Setting::AsIs => options.as_is = true,
+                Setting::Columns(names) => options.columns = names,
+                Setting::Header(line) => options.header = Some(line),
                 Setting::Decimal(decimal) => options.decimal = Some(decimal),
                 Setting::Encoding(encoding) => options.encoding = Some(encoding),
                 Setting::KeepAll => options.keep_all = true,
@@ -66,6 +70,8 @@ impl fmt::Display for Choice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let written = self.settings.iter().map(|setting| match setting {
             Setting::AsIs => advice::AS_IS.to_string(),
+            Setting::Columns(names) => advice::columns(names),
+            Setting::Header(line) => advice::HEADER.with(line),
             Setting::Decimal(Decimal::Point) => advice::DECIMAL.with("point"),
             Setting::Decimal(Decimal::Comma) => advice::DECIMAL.with("comma"),
             Setting::Encoding(encoding) => advice::ENCODING.with(encoding.name()),

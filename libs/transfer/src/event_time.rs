@@ -1,12 +1,16 @@
 //! Recognises the field that says when the events of a collection happened. Imports and the console use this one guess.
 
+mod derived;
+pub mod loose;
 mod notation;
+pub mod words;
 
 use std::collections::BTreeMap;
 
 use blockdb::hosting::collections::FieldPath;
 use blockdb::{Object, Result, Value};
 
+pub use derived::{DERIVED_FIELD, DerivedTime, TimeJoiner};
 pub use notation::Notation;
 
 use crate::input::begins_with_date;
@@ -15,8 +19,10 @@ use crate::input::begins_with_date;
 const LEVELS_MAX: usize = 5;
 /// The fields whose notation is looked for.
 const FIELDS_MAX: usize = 16;
+/// A longer text is not a time.
+const TEXT_BYTES_MAX: usize = 80;
 /// Parts of names, the most telling first.
-const NAMES: [&str; 10] = [
+const NAMES: [&str; 14] = [
     "eventtime",
     "timestamp",
     "timecreated",
@@ -27,12 +33,15 @@ const NAMES: [&str; 10] = [
     "datum",
     "created",
     "日期",
+    "时间",
+    "fecha",
+    "epoch",
+    "stamp",
 ];
 /// Whole names that are too short to be looked for as parts.
-const SHORT_NAMES: [&str; 4] = ["at", "ts", "t", "when"];
+const SHORT_NAMES: [&str; 6] = ["at", "@t", "dt", "ts", "t", "when"];
 /// Parts of the names of dates that follow or accompany an event.
-const SECONDARY: &str =
-    "valu valeur valor wertstellung settle update modif ingest stage observed enddate endtime";
+const SECONDARY: &str = "valu valeur valor wertstellung settle update modif ingest stage observed enddate endtime initialdate finaldate statement period fromdate";
 /// Parts of the names of dates on which no event was recorded, and of durations.
 const UNRELATED: &str = "birth born geburt naissance due expir deadline maturity version duration elapsed uptime responsetime timeout monotonic";
 
@@ -41,6 +50,8 @@ const UNRELATED: &str = "birth born geburt naissance due expir deadline maturity
 pub struct Guess {
     pub field: String,
     pub notation: Notation,
+    /// Whether only a [`DerivedTime`] reads all of them. The notation then only shows the order of day and month.
+    pub is_loose: bool,
 }
 
 /// The values of some documents that could be times, by their paths.
@@ -127,9 +138,34 @@ impl<'d> Candidates<'d> {
             )
         });
         fields.into_iter().take(FIELDS_MAX).filter_map(move |(field, values)| {
-            let found = notation::find(field, values, needed, format).transpose()?;
-            Some(found.map(|notation| Guess { field: field.clone(), notation }))
+            notation::find(field, values, needed, format).transpose()
         })
+    }
+
+    /// The field with the times of day for the days in `date`. It is the next column, or the only such field.
+    pub fn clock_for(&self, date: &str, columns: &[String]) -> Option<&str> {
+        let mut paths = columns.iter().map(|it| FieldPath::from_names([it]));
+        let next = paths.find(|it| it.as_str() == date).and_then(|_| paths.next());
+        let is_next = |field: &str| next.as_ref().is_some_and(|it| it.as_str() == field);
+        let is_clock = |field: &str, value: &Value| {
+            let text = crate::spreadsheet::text(value);
+            let is_likely = match text.contains(':') {
+                true => is_next(field) || words::names_clock(field),
+                false => {
+                    text.len() >= "093000".len()
+                        && value.as_f64().is_none_or(|it| it.fract() == 0.0)
+                        && is_next(field)
+                        && words::names_clock(field)
+                }
+            };
+            is_likely && loose::is_clock(&text)
+        };
+        let clocks = self.fields.iter().filter(|(field, values)| {
+            !has_part(field, UNRELATED) && values.iter().all(|it| is_clock(field, it))
+        });
+        let clocks: Vec<&str> = clocks.map(|(field, _)| field.as_str()).collect();
+        let only = clocks.first().filter(|it| clocks.len() == 1 && !has_part(it, SECONDARY));
+        clocks.iter().find(|it| is_next(it)).or(only).copied()
     }
 
     /// A field that is called a time, for a message if nothing was guessed.
@@ -146,8 +182,7 @@ impl<'d> Candidates<'d> {
 
 /// The guess for a field that the user has named. Returns `None` if it has no time.
 pub fn of_field(field: &str, values: &[Value], format: Option<&str>) -> Result<Option<Guess>> {
-    let notation = notation::find(field, &Vec::from_iter(values), 1, format)?;
-    Ok(notation.map(|notation| Guess { field: field.to_owned(), notation }))
+    notation::find(field, &Vec::from_iter(values), 1, format)
 }
 
 fn collect<'d>(
@@ -159,9 +194,14 @@ fn collect<'d>(
         names.push(name);
         match value {
             Value::Object(inner) if names.len() < LEVELS_MAX => collect(inner, names, fields),
-            Value::String(text) if !text.contains(|it: char| it.is_ascii_digit()) => {}
+            Value::String(text)
+                if text.len() > TEXT_BYTES_MAX
+                    || !text.contains(|it: char| it.is_ascii_digit()) => {}
             Value::String(_) | Value::Timestamp(_) | Value::Int(_) | Value::Float(_) => {
-                fields.entry(names.clone()).or_default().push(value)
+                match fields.get_mut(names) {
+                    Some(values) => values.push(value),
+                    None => drop(fields.insert(names.clone(), vec![value])),
+                }
             }
             _ => {}
         }

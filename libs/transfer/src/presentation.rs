@@ -26,6 +26,8 @@ const DECIMALS_MAX: usize = 17;
 pub struct Presentation {
     time: Option<Arc<EventTime>>,
     zone: Option<TimeZone>,
+    /// Whether an import has set up the collection.
+    is_imported: bool,
     order: Vec<String>,
     decimals: BTreeMap<String, usize>,
 }
@@ -50,14 +52,20 @@ impl Presentation {
     pub fn of(collection: &Collection) -> Result<Self> {
         let time = crate::period::event_time(collection)?;
         let zone = time.as_ref().and_then(|it| TimeZoneDatabase::bundled().get(it.zone()?).ok());
-        let Profile { order, mut decimals, .. } = match StoredProfile::read(collection) {
+        let Profile { is_original, order, mut decimals, .. } = match StoredProfile::read(collection)
+        {
             Err(error) if matches!(error.code(), Code::Unsupported | Code::PermissionDenied) => {
                 Profile::default()
             }
             stored => stored?.profile,
         };
         decimals.retain(|_, count| *count <= DECIMALS_MAX);
-        Ok(Presentation { time, zone, order, decimals })
+        Ok(Presentation { time, zone, is_imported: is_original, order, decimals })
+    }
+
+    /// The presentation for CSV whose columns are not chosen. Programs may rely on the columns of a collection that no import has set up.
+    pub(crate) fn for_all_columns(self) -> Self {
+        if self.is_imported { self } else { Self::default() }
     }
 
     /// The field with the event time.

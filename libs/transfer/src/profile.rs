@@ -8,7 +8,7 @@ use blockdb::hosting::text::hex;
 use blockdb::{Code, Collection, Error, Result};
 use serde::{Deserialize, Serialize};
 
-use crate::import::FileEntry;
+use crate::import::{Conversions, FileEntry};
 use crate::input::Remembered;
 
 /// An attempt to change the profile fails only if another import has succeeded.
@@ -18,6 +18,11 @@ const ATTEMPTS_MAX: usize = 100;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Profile {
+    /// Whether the collection had no records before it got this profile. Only then, JSON amounts and the columns of CSV follow it.
+    pub is_original: bool,
+    pub conversions: Conversions,
+    /// The columns of each kind of table. Rows are compared by these, also if a later file has more.
+    pub compared: Vec<Vec<String>>,
     pub reading: Remembered,
     pub records_at: Option<String>,
     /// The last `time_format` that an import has named.

@@ -87,7 +87,7 @@ pub struct Import {
     /// collection keeps revisions
     #[arg(long, value_enum, value_name = "skip|revise|reject")]
     on_existing: Option<Existing>,
-    /// Field with the time of the events, if another one is recognised; $time for none
+    /// Field with the time of the events, if another one is recognised; DATE,TIME for two, $time for none
     #[arg(long, value_name = "FIELD")]
     time_field: Option<String>,
     /// Notation of these times, such as %d/%m/%Y, if it is not recognised

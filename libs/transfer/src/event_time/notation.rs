@@ -1,7 +1,14 @@
 //! Finds the notation in which the values of a field are times.
 
+use std::cmp::Ordering;
+
 use blockdb::hosting::collections::EventTime;
 use blockdb::{Result, Value};
+use jiff::fmt::strtime::BrokenDownTime;
+
+use super::Guess;
+use super::loose::{self, Order};
+use crate::spreadsheet::text;
 
 /// Other times have a year that was misread. These are 1980 and 2100, in microseconds.
 const PLAUSIBLE_US: std::ops::Range<i64> = 315_532_800_000_000..4_102_444_800_000_000;
@@ -75,41 +82,80 @@ pub enum Notation {
     },
 }
 
-/// The notation that reads most values, and at least `needed`. `given` is the user's format.
+/// A notation, and the number of values that it reads.
+struct Fit {
+    notation: Notation,
+    count: usize,
+}
+
+/// The guess with the notation that reads most values, and at least `needed`. `given` is the user's format.
 pub fn find(
     field: &str,
     values: &[&Value],
     needed: usize,
     given: Option<&str>,
-) -> Result<Option<Notation>> {
-    let count = |format: Option<&str>| -> Result<usize> {
-        let time = EventTime::new(field, format, None)?;
-        let is_read = |value: &&&Value| {
-            time.read(value)
-                .is_some_and(|it| given.is_some() || PLAUSIBLE_US.contains(&it.micros()))
-        };
-        let is_promising =
-            values.iter().step_by(values.len().div_ceil(PROBES).max(1)).any(|it| is_read(&it));
-        Ok(if is_promising { values.iter().filter(is_read).count() } else { 0 })
+) -> Result<Option<Guess>> {
+    let exact = best_format(field, values, given)?;
+    let loose = (exact.count < values.len())
+        .then(|| best_order(values, given))
+        .filter(|it| it.count > exact.count);
+    let is_loose = loose.is_some();
+    let Fit { notation, count } = loose.unwrap_or(exact);
+    Ok((count >= needed).then(|| Guess { field: field.to_owned(), notation, is_loose }))
+}
+
+fn best_format(field: &str, values: &[&Value], given: Option<&str>) -> Result<Fit> {
+    let reads = |time: &EventTime, value: &Value| {
+        time.read(value).is_some_and(|it| given.is_some() || PLAUSIBLE_US.contains(&it.micros()))
     };
-    let mut most = count(given)?;
-    let mut best = given.map_or(Notation::Default, |it| Notation::Format(it.to_owned()));
-    if given.is_some() || most == values.len() {
-        return Ok((most >= needed).then_some(best));
+    let time = EventTime::new(field, given, None)?;
+    let unread: Vec<&Value> = values.iter().copied().filter(|it| !reads(&time, it)).collect();
+    let notation = given.map_or(Notation::Default, |it| Notation::Format(it.to_owned()));
+    let mut best = Fit { notation, count: values.len() - unread.len() };
+    if given.is_some() || unread.is_empty() {
+        return Ok(best);
     }
-    let dates = DAYS.iter().flat_map(|day| CLOCKS.iter().map(move |clock| format!("{day}{clock}")));
+    let probes = || unread.iter().step_by(unread.len().div_ceil(PROBES));
+    let days = DAYS.iter().filter(|day| {
+        probes().any(|it| BrokenDownTime::parse_prefix(day, text(it).trim()).is_ok())
+    });
+    let dates = days.flat_map(|day| CLOCKS.iter().map(move |clock| format!("{day}{clock}")));
     for format in dates.chain(COUNTS.into_iter().chain(OTHERS).map(str::to_owned)) {
-        let read = count(Some(&format))?;
-        if read > most {
-            most = read;
-            best = Notation::Format(format);
-        } else if let Notation::Format(day_first) = &best
-            && read == most
+        let time = EventTime::new(field, Some(&format), None)?;
+        if !probes().any(|it| reads(&time, it)) {
+            continue;
+        }
+        let count = values.iter().filter(|it| reads(&time, it)).count();
+        if count > best.count {
+            best = Fit { notation: Notation::Format(format), count };
+        } else if let Notation::Format(day_first) = &best.notation
+            && count == best.count
             && day_first.starts_with("%d")
             && format.starts_with("%m")
         {
-            best = Notation::Ambiguous { day_first: day_first.clone(), month_first: format };
+            best.notation =
+                Notation::Ambiguous { day_first: day_first.clone(), month_first: format };
         }
     }
-    Ok((most >= needed).then_some(best))
+    Ok(best)
+}
+
+fn best_order(values: &[&Value], given: Option<&str>) -> Fit {
+    let count = |order| values.iter().filter_map(|it| loose::read(&text(it), order)).count();
+    if let Some(format) = given {
+        return Fit {
+            notation: Notation::Format(format.to_owned()),
+            count: count(Order::of(format)),
+        };
+    }
+    let [plain, by_day, by_month] = [None, Some(Order::Day), Some(Order::Month)].map(count);
+    let [day_first, month_first] = [Order::Day, Order::Month].map(|it| it.format().to_owned());
+    let count = by_day.max(by_month);
+    let notation = match by_day.cmp(&by_month) {
+        _ if plain == count => Notation::Default,
+        Ordering::Greater => Notation::Format(day_first),
+        Ordering::Less => Notation::Format(month_first),
+        Ordering::Equal => Notation::Ambiguous { day_first, month_first },
+    };
+    Fit { notation, count }
 }

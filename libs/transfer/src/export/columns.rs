@@ -33,7 +33,7 @@ struct Node {
 
 impl Fields {
     pub fn new(presentation: Presentation) -> Self {
-        Fields { presentation, ..Fields::default() }
+        Fields { presentation: presentation.for_all_columns(), ..Fields::default() }
     }
 
     /// Adds the new fields of a document.

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use blockdb::{Code, Error, Result};
 
+use super::Conversions;
 use super::parse::{Batch, Mark};
 use crate::Observer;
 
@@ -72,6 +73,8 @@ pub struct Batches {
     is_flowing: bool,
     /// Whether a pause of the input is returned as an empty batch.
     pub reports_pauses: bool,
+    /// Applied to each batch that is returned.
+    pub conversions: Conversions,
 }
 
 impl Batches {
@@ -90,13 +93,14 @@ impl Batches {
             polls: 0,
             is_flowing: true,
             reports_pauses: false,
+            conversions: Conversions::default(),
         }
     }
 
     /// Returns the next batch if it arrives soon and `is_wanted` accepts it. Only `next` notices the end of the input.
     pub fn next_if(&mut self, is_wanted: impl FnOnce(&Batch) -> bool) -> Option<Batch> {
         if self.declined.is_none() && !self.observer.is_cancelled() {
-            self.declined = self.receiver.recv_timeout(POLL).ok();
+            self.declined = self.receiver.recv_timeout(POLL).ok().map(|it| self.converted(it));
         }
         self.declined.take_if(|next| next.as_ref().is_ok_and(is_wanted))?.ok()
     }
@@ -118,15 +122,15 @@ impl Batches {
         // released.
         Some(self.receiver.try_recv().unwrap_or_else(|_| Ok(open.take())))
     }
-}
 
-impl Iterator for Batches {
-    type Item = Result<Batch>;
+    fn converted(&self, batch: Result<Batch>) -> Result<Batch> {
+        let mut batch = batch?;
+        self.conversions.apply(&mut batch);
+        Ok(batch)
+    }
 
-    fn next(&mut self) -> Option<Self::Item> {
-        if self.declined.is_some() {
-            return self.declined.take();
-        }
+    /// Waits for the next batch of the reading thread.
+    fn receive(&mut self) -> Option<Result<Batch>> {
         loop {
             if self.observer.is_cancelled() {
                 let interrupted = Error::new(Code::Unavailable, "the import was interrupted");
@@ -155,5 +159,13 @@ impl Iterator for Batches {
                 Some(Err(Error::new(Code::Internal, "the thread that reads the input panicked")))
             }
         }
+    }
+}
+
+impl Iterator for Batches {
+    type Item = Result<Batch>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.declined.take().or_else(|| self.receive().map(|it| self.converted(it)))
     }
 }

@@ -12,6 +12,7 @@
 mod batches;
 mod collection;
 mod columns;
+mod conversions;
 mod decision;
 mod dots;
 mod equality;
@@ -47,6 +48,7 @@ use crate::RejectedLine;
 use crate::advice::{self, STATE};
 use crate::failure::Outcome;
 
+pub use conversions::Conversions;
 pub use existing::OnExisting;
 pub use identity::FileEntry;
 pub use options::ImportOptions;

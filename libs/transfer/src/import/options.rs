@@ -29,6 +29,7 @@ pub struct ImportOptions {
     /// Whether [`OnExisting::Reject`] is meant even if the collection remembers to skip.
     pub is_on_existing_given: bool,
     /// The field with the time of the events, or `$time` for none. By default a new collection gets the one that is recognised.
+    /// A day and its time of day can be two fields, with a comma between them.
     pub time_field: Option<String>,
     /// The notation of these times, as for `strftime`.
     pub time_format: Option<String>,

@@ -5,7 +5,7 @@ mod content;
 mod dates;
 mod keep;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use blockdb::{Document, Error, Object, Result};
 
@@ -13,12 +13,13 @@ pub use self::batch::{Batch, Item, Mark};
 pub use self::dates::DateRewrite;
 use super::batches::Open;
 use super::exports::Kind;
-use super::identity::{ContentKeys, Hasher};
+use super::identity::{ContentKeys, Hasher, common_columns};
 use super::keys::KeyField;
 use super::rejected::{InputLine, Rejection};
 use super::row::{Row, Sheet};
 use super::times::Times;
 use crate::advice::KEY_FIELD;
+use crate::event_time::DerivedTime;
 use crate::input::{Cells, ESCAPED_NOTE};
 use crate::setup::Setup;
 
@@ -40,6 +41,8 @@ pub struct Parse {
     /// Where the schema of the collection asks for timestamps.
     pub times: Option<Arc<Times>>,
     pub dates: Option<DateRewrite>,
+    /// Set when the first batch has shown that the event time is derived.
+    pub derived_time: Arc<OnceLock<DerivedTime>>,
     /// Maximum number of documents in a batch.
     pub batch: usize,
     /// Whether an unreadable input is rejected like a document, because there are others.
@@ -52,11 +55,15 @@ pub struct Parse {
     pub hasher: Option<Hasher>,
     /// Whether documents without a key get one from their content.
     pub compares_rows: bool,
+    /// The columns of the earlier kinds of tables.
+    pub compared: Vec<Vec<String>>,
 }
 
 /// The parser of one input, with what it has learned from earlier documents.
 pub struct Reading {
-    parse: Parse,
+    pub parse: Parse,
+    /// The columns by which rows are compared. `None` if all fields count.
+    compared: Option<Vec<String>>,
     pub keys: KeyField,
     /// Takes the place of the key field, from the first document without a key on.
     content_keys: Option<ContentKeys>,
@@ -118,12 +125,14 @@ impl Reading {
             action: None,
             has_keys: false,
             sheet: None,
+            compared: None,
             content_keys: None,
         }
     }
 
     /// Notes that the input is a table. The names of its columns do not make it an export of another program.
-    pub fn begin_table(&mut self, has_keys: bool) -> Result<()> {
+    pub fn begin_table(&mut self, has_keys: bool, columns: &[String]) -> Result<()> {
+        self.compared = common_columns(&self.parse.compared, columns).cloned();
         if has_keys && self.keys.name() == Some("$key") {
             return Err(Error::invalid(format!(
                 "the rows get the keys in the column $key anyway; leave {KEY_FIELD} out"
@@ -236,7 +245,8 @@ impl Reading {
         batch.last_line = line.number;
         // Records contain their key, and bulk actions can contain one. All other documents need the key field.
         if key.is_none() && self.content_keys.is_none() && self.keys.is_unused() {
-            self.content_keys = ContentKeys::wanted(&self.parse, self.keys.name(), &document);
+            self.content_keys = ContentKeys::wanted(&self.parse, self.keys.name(), &document)
+                .map(|it| it.within(self.compared.clone()));
         }
         let key = match (key, &mut self.content_keys) {
             (None, Some(keys)) => match keys.key_in(batch, &line, &document) {

@@ -30,7 +30,7 @@ impl Pass {
     pub fn new(mut documents: Documents, parse: &Parse) -> Result<Self> {
         let mut reading = Reading::new(parse);
         if documents.is_table()? {
-            reading.begin_table(documents.has_keys())?;
+            reading.begin_table(documents.has_keys(), &documents.column_names())?;
         }
         Ok(Pass {
             documents,
@@ -75,7 +75,9 @@ impl Pass {
         match reading.kind {
             // The hashes in a state file are those of the rows in JSON.
             Some(Kind::Table) if !self.is_tracked && !reading.needs_cells() => {
-                let row = ahead.next_row(documents, |row| reading.read_row(row).ok())?;
+                let row = ahead.next_row(documents, reading.parse.derived_time.get(), |row| {
+                    reading.read_row(row).ok()
+                })?;
                 return Ok(row.map(|(line, parsed)| (line, Ok(parsed))));
             }
             // In a bulk request, the previous line decides whether a line is an action.

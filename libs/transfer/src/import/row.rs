@@ -2,7 +2,7 @@
 //! field apart. So a cell changes its field only if it differs from the cell that `export` writes for the field, and
 //! fields without a column are kept.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -11,6 +11,7 @@ use blockdb::{Document, Error, Object, Result, Value};
 use super::parse::Parse;
 use super::times::Times;
 use crate::advice::for_command_or;
+use crate::event_time::DerivedTime;
 use crate::input::{Cells, Column, Type, time, type_option};
 use crate::spreadsheet::headings::{Headings, KEY, Names, REVISION, is_attribute};
 use crate::spreadsheet::text;
@@ -38,6 +39,7 @@ pub struct Sheet {
     has_nulls: bool,
     rounds: bool,
     times: Option<Arc<Times>>,
+    derived_time: Arc<OnceLock<DerivedTime>>,
 }
 
 impl Sheet {
@@ -61,6 +63,7 @@ impl Sheet {
             has_nulls: cells.has_nulls,
             rounds: parse.rounds,
             times: parse.times.clone(),
+            derived_time: parse.derived_time.clone(),
         }
     }
 
@@ -272,7 +275,10 @@ impl Row {
                 )));
             }
         }
-        let document = Document::from_value(&object)?;
+        let mut document = Document::from_value(&object)?;
+        if let Some(time) = sheet.derived_time.get() {
+            document = time.add_to(&document)?;
+        }
         match &sheet.times {
             Some(times) => times.convert(document),
             None => Ok(document),

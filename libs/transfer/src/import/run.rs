@@ -256,6 +256,8 @@ impl Request {
             expands_dots: options.expand_dots,
             times: schema.and_then(|schema| Times::of(&schema.source)).map(Arc::new),
             dates: DateRewrite::of(options, info),
+            derived_time: Arc::default(),
+            compared: self.stored.profile.compared.clone(),
             batch: options.batch,
             skips_inputs: inputs.are_several && options.on_error == OnError::Skip,
             is_tracked: options.state.is_some(),
@@ -276,6 +278,7 @@ impl Request {
             parse: parse.clone(),
         });
         let skips_inputs = parse.skips_inputs;
+        let derived_time = parse.derived_time.clone();
         let name = |file: usize| inputs.source(file).path.display().to_string();
         let files = (0..inputs.len()).map(name).collect();
         let mut rest = thread::spawn(inputs, parse, self.messages.observer.clone())?;
@@ -309,6 +312,11 @@ impl Request {
         first.iter().flat_map(|batch| &batch.notes).for_each(|each| rejected.note(each));
         let decision = first.as_ref().map(|batch| self.decide(batch, names, glance.as_ref(), info));
         let decision = decision.transpose().map_err(unstored)?.unwrap_or_default();
+        if let Some(time) = &decision.conversions.time {
+            derived_time.get_or_init(|| time.clone());
+        }
+        first.iter_mut().for_each(|batch| decision.conversions.apply(batch));
+        rest.conversions = decision.conversions.clone();
         Ok(Begun { first, rest, files, decision, glance })
     }
 

@@ -1,16 +1,24 @@
 //! Decides about text with bytes that are invalid in UTF-8. A few of them are stray bytes, such as a client can write into a log.
 //! They are stored as `\xFC`. Many of them mean that the file is in a code page.
 
+use std::collections::BTreeSet;
+
 use blockdb::{Error, Result};
 use encoding_rs::{BIG5, EUC_KR, GBK, SHIFT_JIS, UTF_8, WINDOWS_1250, WINDOWS_1251, WINDOWS_1252};
 
 use super::{Encoding, TableOptions};
 use crate::doubt::{Choice, Setting};
+use crate::event_time::words::names_date;
 
 /// The note about stray bytes.
 pub const ESCAPED_NOTE: &str = r"some bytes are not UTF-8, and are stored as text such as \xFC";
 /// So many invalid lines are not stray, if they are also one of so many lines.
 const MANY_LINES: usize = 20;
+/// The lines from which a language is detected.
+const DETECTED_LINES: usize = 200;
+/// The different bytes beyond ASCII that this needs, in languages with Latin letters and in others.
+const LATIN_BYTES_MIN: usize = 3;
+const OTHER_BYTES_MIN: usize = 16;
 /// The characters of an example in a question.
 const EXAMPLE_CHARS: usize = 24;
 
@@ -29,12 +37,18 @@ fn is_invalid(text: &[u8]) -> bool {
     std::str::from_utf8(text).is_err_and(|error| error.error_len().is_some())
 }
 
+/// Whether a line can be the header of a statement.
+fn is_header(line: &[u8]) -> bool {
+    !line.iter().any(u8::is_ascii_digit) && names_date(&String::from_utf8_lossy(line))
+}
+
 impl<'t> Lines<'t> {
     fn of(text: &'t [u8]) -> Self {
         let mut lines = Lines::default();
         for line in text.split_inclusive(|byte| b"\r\n".contains(byte)).filter(|it| it.len() > 1) {
             if is_invalid(line) {
-                lines.is_first_invalid |= lines.count == 0;
+                lines.is_first_invalid |=
+                    lines.count == 0 || (lines.count < 2 * MANY_LINES && is_header(line));
                 lines.invalid.push(line);
             } else if !line.is_ascii() {
                 lines.unicode += 1;
@@ -99,9 +113,19 @@ pub fn detect(
     if are_stray {
         return Ok(None);
     }
+    let text = lines.invalid[..lines.invalid.len().min(DETECTED_LINES)].concat();
+    let mut detector = chardetng::EncodingDetector::new();
+    detector.feed(&text, false);
+    let likeliest = detector.guess(None, false);
+    let letters: BTreeSet<&u8> = text.iter().filter(|it| !it.is_ascii()).collect();
+    let letters_min = if is_latin(&text) { LATIN_BYTES_MIN } else { OTHER_BYTES_MIN };
+    // In a log, a client could choose the bytes.
+    if !is_json && lines.unicode == 0 && letters.len() >= letters_min {
+        return Ok(Some(Encoding(likeliest)));
+    }
     Err(options
         .doubts
-        .raise("the input is not UTF-8, but in a code page".to_owned(), choices(&lines)))
+        .raise("the input is not UTF-8, but in a code page".to_owned(), choices(&lines, likeliest)))
 }
 
 /// Whether most characters beyond ASCII are single ones, as in languages with Latin letters.
@@ -114,11 +138,12 @@ fn is_latin(text: &[u8]) -> bool {
 /// Whether windows-1252 is the only plausible reading: its characters are the same in Central Europe, or prove the West.
 fn is_western(text: &[u8]) -> bool {
     let decoded = WINDOWS_1252.decode_without_bom_handling(text).0;
-    let has_pounds = text.windows(2).any(|pair| pair[0] == 0xA3 && pair[1].is_ascii_digit());
+    let has_pounds =
+        text.windows(2).any(|pair| pair[0] == 0xA3 && matches!(pair[1], b'0'..=b'9' | b')'));
     let is_proven = has_pounds || decoded.contains(['à', 'å', 'Å']) || decoded.contains("ão");
     let is_usual = |it: char| {
         it.is_ascii()
-            || "äöüÄÖÜßáéíóúÁÉÍÓÚâîôëçÇ€°§´®–‘’“”\u{A0}".contains(it)
+            || "äöüÄÖÜßáéíóúÁÉÍÓÚâîôëÂÎÔË—çÇ€°§´®–‘’“”\u{A0}".contains(it)
             || (is_proven && "£àèêòùûïåæøãõñÀÈÊÅÆØÃÕÑºª".contains(it))
     };
     is_latin(text) && decoded.chars().all(is_usual)
@@ -142,12 +167,15 @@ fn by_language(lines: &Lines<'_>) -> Option<Encoding> {
 }
 
 /// The common code pages that can read the lines, each with an example.
-fn choices(lines: &Lines<'_>) -> Vec<Choice> {
+fn choices(lines: &Lines<'_>, likeliest: &'static encoding_rs::Encoding) -> Vec<Choice> {
     let text = lines.invalid[..lines.invalid.len().min(MANY_LINES)].concat();
-    let candidates = match is_latin(&text) {
+    let mut candidates = match is_latin(&text) {
         true => vec![WINDOWS_1252, WINDOWS_1250],
         false => vec![GBK, SHIFT_JIS, EUC_KR, BIG5, WINDOWS_1251, WINDOWS_1252, WINDOWS_1250],
     };
+    if !candidates.contains(&likeliest) {
+        candidates.push(likeliest);
+    }
     let choice = |encoding: &'static encoding_rs::Encoding| {
         let decoded = encoding.decode_without_bom_handling_and_without_replacement(&text)?;
         let words = decoded.split(|it: char| it.is_ascii() && !it.is_ascii_alphabetic());

@@ -16,6 +16,11 @@ const SEARCHED_BYTES: usize = 4096;
 /// The error for a text that begins like a log of a known kind.
 pub fn refusal(beginning: &[u8]) -> Option<Error> {
     let text = String::from_utf8_lossy(&beginning[..beginning.len().min(SEARCHED_BYTES)]);
+    if text.lines().next().is_some_and(has_prefixed_json) {
+        return Some(Error::invalid(
+            "the lines have a text before their JSON; remove it, and import the result: sed -n 's/^[^{]*{/{/p' FILE > NEW_FILE",
+        ));
+    }
     kind(text.trim_start_matches('\u{FEFF}').trim_start()).map(refused)
 }
 
@@ -27,6 +32,14 @@ pub fn refused(kind: &str) -> Error {
         advice = pipe(),
         other = FORMAT.with("csv")
     ))
+}
+
+/// Whether a line ends with a document after other words, as in the output of `docker compose logs`.
+fn has_prefixed_json(line: &str) -> bool {
+    line.find(" {\"").is_some_and(|at| {
+        !line[..at].contains(['"', '{'])
+            && serde_json::from_str::<serde::de::IgnoredAny>(&line[at..]).is_ok()
+    })
 }
 
 fn kind(text: &str) -> Option<&'static str> {

@@ -23,7 +23,9 @@ mod layout;
 pub mod number;
 mod options;
 mod preamble;
+mod ragged;
 mod rows;
+mod sections;
 mod structure;
 mod summary;
 mod survey;
@@ -185,8 +187,12 @@ impl Table {
         }
     }
 
-    /// Converts a row to a document.
-    pub fn document(&mut self, row: &[u8]) -> Result<Found<'_>> {
+    /// Converts the row in `line` to a document.
+    pub fn document(&mut self, line: u64, row: &[u8]) -> Result<Found<'_>> {
+        let continued = self.structure.continuations.range(..line).next_back();
+        if continued.and_then(|(_, rows)| rows.last()).is_some_and(|last| line <= last.line) {
+            return Ok(Found::Nothing);
+        }
         let notation = self.dialect().notation;
         if notation == Notation::Escaped && copy::is_end(row) {
             return Ok(Found::End);
@@ -198,6 +204,9 @@ impl Table {
         // Each of several joined files can begin with a byte-order mark.
         let may_have_mark = self.heading.is_some() && notation != Notation::Escaped;
         self.splitter.split(if may_have_mark { without_mark(row) } else { row })?;
+        for continuation in self.structure.continuations.get(&line).into_iter().flatten() {
+            self.splitter.fields.append(continuation.place, &continuation.text);
+        }
         let fields = &self.splitter.fields;
         if let Some(found) = self.without_document(row, fields)? {
             return Ok(found);
@@ -257,7 +266,7 @@ impl Table {
         if self.structure.summaries.has(row, fields) {
             return Ok(Some(Found::Summary));
         }
-        if !fields.fit(columns.len(), *width) {
+        if !fields.fit(columns.len(), self.structure.optional, *width) {
             if row.trim_ascii() == FENCE {
                 return Ok(Some(Found::Nothing));
             }

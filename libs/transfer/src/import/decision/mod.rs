@@ -1,7 +1,10 @@
 //! What an import decides before it stores anything, and what the collection remembers of it. Options win over the file, and
 //! the file wins over the profile. The reader decides about encodings and tables (`input/`).
 
+mod changed_columns;
 mod glance;
+mod later_times;
+mod order;
 mod pages;
 mod time;
 
@@ -14,19 +17,23 @@ pub use self::glance::Glance;
 use self::pages::Outline;
 use self::time::{Beginning, TimeSettings};
 use super::exports::{self, Kind};
+use super::identity::common_columns;
 use super::inputs::Inputs;
 use super::parse::{Batch, Item};
 use super::run::Request;
-use super::{OnExisting, keys};
+use super::{Conversions, OnExisting, keys};
 use crate::ImportOptions;
 use crate::advice::{
-    COLUMNS, EXPAND_DOTS, HEADER, KEEP_ALL, KEY_FIELD, ON_EXISTING, RECORDS_AT, ROUND_DECIMALS,
+    AS_IS, EXPAND_DOTS, KEEP_ALL, KEY_FIELD, ON_EXISTING, RECORDS_AT, ROUND_DECIMALS,
 };
 use crate::input::{NamedLayout, Place, Structure, type_option};
 use crate::profile::Profile;
 
 /// Number of fields that a profile describes.
 const FIELDS_MAX: usize = 200;
+
+/// Number of kinds of tables that a profile describes.
+const TABLES_MAX: usize = 8;
 
 /// Number of documents that show which fields are common.
 const COMPARED: usize = 20;
@@ -36,6 +43,12 @@ const COMPARED: usize = 20;
 pub struct Decision {
     /// The changes to the settings of the event time.
     pub time: TimeSettings,
+    pub conversions: Conversions,
+    /// The field with the dates, and the notation in which the collection has read them so far, or will.
+    pub date_field: Option<String>,
+    pub date_format: Option<String>,
+    /// Whether the collection has no records yet.
+    is_first: bool,
     /// Whether keys are hashes of values.
     pub has_content_keys: bool,
     /// The list with the documents.
@@ -43,7 +56,7 @@ pub struct Decision {
     /// The top-level fields, in the order of the file.
     order: Vec<String>,
     /// `None` for JSON and for exports.
-    table: Option<Box<Structure>>,
+    pub table: Option<Box<Structure>>,
     /// Whether the input is a file that is not an export.
     sets_example: bool,
 }
@@ -110,7 +123,7 @@ impl Request {
         if inputs.place == Place::Detected
             && let Some(list) = outline.list(key_field, &self.tables.doubts)?
         {
-            inputs.place = Place::Likely(vec![list]);
+            inputs.place = Place::Likely(list.split('.').map(str::to_owned).collect());
             outline = read(&inputs.place);
         }
         Ok(outline.names().take(FIELDS_MAX).map(str::to_owned).collect())
@@ -158,56 +171,78 @@ impl Request {
             .filter_map(|it| it.name.clone())
             .take(FIELDS_MAX)
             .collect();
-        if first.has_content_keys
-            && self.options.key_field.is_none()
-            && self.options.on_existing == OnExisting::Skip
-        {
-            self.check_columns(table.as_deref())?;
+        let is_first = info.is_none_or(|it| it.records == 0);
+        let profile = &self.stored.profile;
+        let derived = profile.conversions.time.as_ref();
+        let date_field = derived
+            .and_then(|it| it.fields.first().cloned())
+            .or(info.and_then(|it| it.settings.time_field.clone()));
+        if let Some(table) = table.as_ref().filter(|_| !is_first) {
+            self.check_renamed(table, date_field.as_deref())?;
+            if first.has_content_keys
+                && self.options.key_field.is_none()
+                && self.options.on_existing == OnExisting::Skip
+            {
+                self.check_comparable(&columns)?;
+            }
         }
-        self.note_renamed(&columns);
-        let time = self.decide_time(
-            &Beginning { items, table: table.as_deref(), columns: &columns, glance },
-            info,
-        )?;
+        let documents: Vec<_> = items.iter().map(|it| it.document.to_object()).collect();
+        let input = Beginning {
+            items,
+            documents: &documents,
+            table: table.as_deref(),
+            columns: &columns,
+            glance,
+        };
+        let time = self.decide_time(&input, info)?;
+        let new_format =
+            time.settings.iter().find(|it| it.0 == "time_format").and_then(|it| it.1.as_str());
+        let date_format = match &time.derived {
+            Some(new) => derived.unwrap_or(new).format.clone(),
+            None => new_format
+                .map(str::to_owned)
+                .or(info.and_then(|it| it.settings.time_format.clone())),
+        };
+
+        let mut conversions = Conversions { time: time.derived, amounts: Vec::new() };
+        // Other databases and a schema have their own types.
+        let is_untyped = table.is_none()
+            && first.formats == [Kind::Documents.name()]
+            && info.is_none_or(|it| it.schema.is_none());
+        if is_untyped
+            && glance.is_some()
+            && !self.options.as_is
+            && (is_first || profile.is_original)
+        {
+            conversions.amounts.clone_from(&profile.conversions.amounts);
+            conversions.find_amounts(&documents, first.key_field.as_deref());
+        }
+        if !conversions.amounts.is_empty() {
+            let names =
+                Vec::from_iter(conversions.amounts.iter().map(|it| it.names.join("."))).join(", ");
+            self.messages.note(&format!(
+                "amounts are stored as numbers in {names}; {AS_IS} keeps their texts"
+            ));
+        }
         // The name of a rare field can be personal data, which no erasure would remove from the profile.
-        let objects: Vec<_> =
-            items.iter().take(COMPARED).map(|it| it.document.to_object()).collect();
+        let objects = &documents[..documents.len().min(COMPARED)];
         let is_common = |name: &String| {
             objects.iter().filter(|it| it.contains(name)).count() > (objects.len() / 2).max(1)
         };
         let order = columns.into_iter().chain(names.into_iter().filter(is_common)).collect();
         let sets_example = glance.is_some() && !is_export && !first.items.is_empty();
         Ok(Decision {
-            time,
+            time: time.settings,
+            conversions,
+            date_field,
+            date_format,
+            is_first,
             has_content_keys: first.has_content_keys,
             list,
             order,
             table,
             sets_example,
         })
-    }
-
-    /// Reports a column of amounts that seems to have a new name, because its sums would lack these rows.
-    fn note_renamed(&self, columns: &[String]) {
-        let Profile { order, decimals, .. } = &self.stored.profile;
-        let new = columns.iter().find(|name| !order.contains(name));
-        if let Some((new, old)) = new.zip(decimals.keys().find(|name| !columns.contains(name))) {
-            self.messages.note(&format!("the column {new:?} is new and {old:?} is missing, so sums of {old:?} leave these rows out"));
-        }
-    }
-
-    /// Refuses to compare whole rows that have a new column, because none of them would be found.
-    fn check_columns(&self, table: Option<&Structure>) -> Result<()> {
-        let known = &self.stored.profile.order;
-        let columns = table.iter().flat_map(|it| &it.columns).filter(|it| it.findings.has_values);
-        match columns.filter_map(|it| it.name.as_ref()).find(|name| !known.contains(name)) {
-            Some(name) if (1..FIELDS_MAX).contains(&known.len()) => Err(Error::invalid(format!(
-                "the column {name:?} is new, so the rows cannot be compared with stored ones; give it its earlier name with {COLUMNS} and {HEADER}, \
-                 remove it from the file, or store all rows with {}",
-                ON_EXISTING.with("reject")
-            ))),
-            _ => Ok(()),
-        }
     }
 
     /// Refuses a key with a misspelt field, because different rows would get the same key.
@@ -233,8 +268,15 @@ impl Decision {
             profile.key_fields.clone_from(&options.key_field);
             profile.compares_rows |= options.on_existing == OnExisting::Skip;
         }
+        if self.conversions.time.is_some() {
+            profile.conversions.time.clone_from(&self.conversions.time);
+        }
         if !self.sets_example {
             return;
+        }
+        profile.is_original |= self.is_first;
+        if !self.conversions.amounts.is_empty() {
+            profile.conversions.amounts.clone_from(&self.conversions.amounts);
         }
         if options.time_format.is_some() && self.time.is_empty() {
             profile.time_format.clone_from(&options.time_format);
@@ -259,6 +301,15 @@ impl Decision {
             profile.records_at.clone_from(&self.list);
             return;
         };
+        if self.is_first {
+            profile.compared.clear();
+        }
+        if profile.compared.len() < TABLES_MAX
+            && table.columns.len() <= FIELDS_MAX
+            && common_columns(&profile.compared, &self.order).is_none()
+        {
+            profile.compared.push(table.names());
+        }
         if options.types.iter().any(|(name, _)| name == "*") {
             reading.declared.clear();
         }

@@ -1,11 +1,10 @@
 //! Keys that follow from the values of a document: from several fields, or from all of them and the number of equal documents
 //! before it in its file. So overlapping files share keys, and two equal payments in one file do not.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
 use blockdb::hosting::collections::FieldPath;
-use blockdb::{Collection, Document, Error, Object, Result};
-use xxhash_rust::xxh3::xxh3_128;
+use blockdb::{Document, Error, Object, Result};
 
 use super::Hasher;
 use super::values::{Sameness, spell};
@@ -24,6 +23,8 @@ pub struct ContentKeys {
     pub prefix: String,
     occurrences: HashMap<[u8; 16], u32>,
     has_noted: bool,
+    /// The columns that count as the whole document. `None` for all fields.
+    columns: Option<Vec<String>>,
 }
 
 impl ContentKeys {
@@ -32,7 +33,19 @@ impl ContentKeys {
         let mut fields = fields.map(FieldPath::split_list).unwrap_or_default();
         fields.sort();
         let prefix = format!("r{}-", &hasher.short(fields.join(",").as_bytes())[..6]);
-        ContentKeys { hasher, fields, prefix, occurrences: HashMap::new(), has_noted: false }
+        ContentKeys {
+            hasher,
+            fields,
+            prefix,
+            occurrences: HashMap::new(),
+            has_noted: false,
+            columns: None,
+        }
+    }
+
+    /// Compares whole rows only by these columns.
+    pub fn within(self, columns: Option<Vec<String>>) -> Self {
+        ContentKeys { columns, ..self }
     }
 
     /// Returns `None` if a file that begins with `first` has a single key field, or gets generated keys.
@@ -68,9 +81,15 @@ impl ContentKeys {
     }
 
     /// The key, and how often its values have occurred. Returns `None` if all of its fields are missing.
-    fn next(&mut self, document: &Document) -> Result<Option<(String, u32)>> {
+    pub(super) fn next(&mut self, document: &Document) -> Result<Option<(String, u32)>> {
         let is_whole = self.fields.is_empty();
-        let mut values = if is_whole { document.try_to_object()? } else { Object::new() };
+        let mut values = match &self.columns {
+            _ if !is_whole => Object::new(),
+            Some(columns) => {
+                document.fields_named(|name| columns.iter().any(|it| it.as_bytes() == name))?
+            }
+            None => document.try_to_object()?,
+        };
         for field in &self.fields {
             values.extend(document.get(field)?.map(|value| (field.as_str(), value)));
         }
@@ -93,34 +112,10 @@ impl ContentKeys {
     }
 }
 
-/// The records that were stored under other keys, by hashes of the keys that they would get now.
-#[derive(Default)]
-pub struct OtherRecords(HashSet<u128>);
-
-impl OtherRecords {
-    pub fn read(collection: &Collection, mut keys: ContentKeys) -> Result<Self> {
-        let first = keys.prefix.clone();
-        let end = format!("{first}~");
-        let mut found = HashSet::new();
-        for scan in [collection.scan(..first.as_str()), collection.scan(end.as_str()..)] {
-            for record in scan.iter()? {
-                found
-                    .extend(keys.next(&record?.document)?.map(|(key, _)| xxh3_128(key.as_bytes())));
-            }
-        }
-        Ok(OtherRecords(found))
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// Removes the items that these records have.
-    pub fn remove_from(&self, batch: &mut Batch) {
-        if !self.is_empty() {
-            batch.items.retain(|item| {
-                !item.key.as_ref().is_some_and(|key| self.0.contains(&xxh3_128(key.as_bytes())))
-            });
-        }
-    }
+/// The columns of the first of the `earlier` tables that has no others than these.
+pub fn common_columns<'e>(
+    earlier: &'e [Vec<String>],
+    columns: &[String],
+) -> Option<&'e Vec<String>> {
+    earlier.iter().find(|names| !names.is_empty() && names.iter().all(|it| columns.contains(it)))
 }

@@ -6,19 +6,21 @@ use std::collections::HashSet;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 
-use blockdb::{Code, Collection, LogBound, Result};
+use blockdb::{Code, Collection, Error, LogBound, Result};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::Hasher;
 use super::corrected::EarlierRows;
-use crate::advice::ON_EXISTING;
+use crate::advice::{ON_EXISTING, TIME_FORMAT, configure};
+use crate::event_time::loose::Order;
 use crate::files;
-use crate::import::decision::Glance;
+use crate::import::decision::{Decision, Glance};
 use crate::import::parse::{Batch, Item};
+use crate::import::run::Request;
 use crate::import::state::generated::{GeneratedKeys, PREFIX_CHARS};
 use crate::observer::Messages;
-use crate::profile::{Profile, StoredProfile};
+use crate::profile::Profile;
 
 /// More files of one import share one entry, because each change of the profile stores all entries.
 const FILES_MAX: usize = 200;
@@ -43,6 +45,9 @@ pub struct FileEntry {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     earlier: Vec<GeneratedKeys>,
     is_complete: bool,
+    /// The notation in which its dates were read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    time_format: Option<String>,
 }
 
 /// A file of this import.
@@ -85,11 +90,14 @@ impl Journal {
     /// complete files and erased rows. Nothing is written.
     pub fn open(
         collection: &Collection,
-        stored: &StoredProfile,
+        request: &Request,
+        decision: &Decision,
         glance: &Glance,
         gives_keys: bool,
-        messages: &Messages,
     ) -> Result<Self> {
+        let Request { stored, messages, options, .. } = request;
+        let section =
+            decision.table.as_ref().filter(|it| it.end.is_some()).and_then(|it| it.header);
         let hasher = Hasher::new(&stored.secret);
         let known = &stored.profile.files;
         let count = glance.paths.len();
@@ -105,17 +113,25 @@ impl Journal {
         };
         let mut notes = Vec::new();
         for paths in glance.paths.chunks(group) {
-            // The documents of another list in the same file have the same numbers.
+            // The documents of another list or table in the same file are other documents.
             let checksums: Vec<_> = paths.iter().map(|path| checksum(path)).collect();
             let mut entry = FileEntry {
-                hash: hasher
-                    .short(serde_json::json!([checksums, glance.list()]).to_string().as_bytes()),
+                hash: hasher.short(
+                    serde_json::json!([
+                        checksums,
+                        glance.list().or(section.map(|it| it.to_string()))
+                    ])
+                    .to_string()
+                    .as_bytes(),
+                ),
                 name: hasher.short(paths[0].file_name().unwrap_or_default().as_encoded_bytes()),
                 keys: new_keys.later(journal.files.len()),
                 earlier: Vec::new(),
                 is_complete: false,
+                time_format: options.time_format.clone().or(decision.date_format.clone()),
             };
             let copies: Vec<&FileEntry> = known.iter().filter(|it| it.hash == entry.hash).collect();
+            copies.iter().try_for_each(|it| it.check_order(request, decision))?;
             let is_open = |it: &&FileEntry| {
                 gives_keys && !it.is_complete && !journal.entries.iter().any(|own| own.replaces(it))
             };
@@ -302,6 +318,34 @@ impl Journal {
 }
 
 impl FileEntry {
+    /// Refuses to read the file with day and month exchanged, because this would not correct its records.
+    fn check_order(&self, request: &Request, decision: &Decision) -> Result<()> {
+        let Some((earlier, given)) =
+            self.time_format.as_deref().zip(request.options.time_format.as_deref())
+        else {
+            return Ok(());
+        };
+        if Order::of(earlier) == Order::of(given) || !decision.time.is_empty() {
+            return Ok(());
+        }
+        let advice = match &decision.date_field {
+            Some(field) if decision.date_format.as_deref() == Some(earlier) => {
+                let settings =
+                    [("time_field", field.as_str().into()), ("time_format", given.into())];
+                format!(
+                    "to correct all stored dates instead: {}",
+                    configure(&request.name, &settings)
+                )
+            }
+            _ => format!(
+                "if its records have the right times, leave {TIME_FORMAT} out; otherwise import all files into a new collection"
+            ),
+        };
+        Err(Error::invalid(format!(
+            "the file is stored with its dates read as {earlier}, and another import would double its rows; {advice}"
+        )))
+    }
+
     fn replaces(&self, other: &FileEntry) -> bool {
         self.keys == other.keys || self.earlier.contains(&other.keys)
     }

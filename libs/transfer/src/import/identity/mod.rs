@@ -9,9 +9,12 @@
 mod content;
 mod corrected;
 mod journal;
+mod others;
 #[cfg(test)]
 mod tests;
 mod values;
+
+use std::collections::BTreeSet;
 
 use blockdb::{Code, Collection, Error, LogBound, Result};
 use ring::hmac;
@@ -20,10 +23,10 @@ use super::OnExisting;
 use super::parse::Batch;
 use super::run::{Begun, Request};
 
-pub use content::ContentKeys;
-use content::OtherRecords;
+pub use content::{ContentKeys, common_columns};
 pub use journal::FileEntry;
 use journal::Journal;
+use others::OtherRecords;
 
 /// Recognises the stored rows of one import.
 #[derive(Default)]
@@ -37,12 +40,12 @@ pub struct Identity {
 impl Identity {
     /// Removes the items that are stored already, and returns their number.
     pub fn remove_stored(&mut self, batch: &mut Batch) -> Result<u64> {
-        let count = batch.items.len();
+        let count = batch.len();
         if let Some(journal) = self.journal.as_mut().filter(|_| self.knows_rows) {
             journal.remove_stored(batch)?;
         }
         self.others.remove_from(batch);
-        Ok((count - batch.items.len()) as u64)
+        Ok((count - batch.len()) as u64)
     }
 
     /// Gives keys to the rows of files that have none.
@@ -61,11 +64,13 @@ impl Request {
             && first.items.iter().all(|item| item.key.is_none());
         let has_journal = self.options.state.is_none()
             && (by_place || (by_content && self.options.on_existing == OnExisting::Skip));
-        let open =
-            |glance| Journal::open(collection, &self.stored, glance, by_place, &self.messages);
+        let open = |glance| Journal::open(collection, self, &begun.decision, glance, by_place);
         let mut journal = begun.glance.as_ref().filter(|_| has_journal).map(open).transpose()?;
-        let others =
-            if by_content { self.other_records(collection)? } else { OtherRecords::default() };
+        let others = if by_content {
+            self.other_records(collection, begun)?
+        } else {
+            OtherRecords::default()
+        };
 
         let secret = self.stored.secret.clone();
         let updated = self.stored.update(collection, |profile| {
@@ -97,15 +102,23 @@ impl Request {
     }
 
     /// Reads the records that were stored before rows got keys from their values.
-    fn other_records(&self, collection: &Collection) -> Result<OtherRecords> {
+    fn other_records(&self, collection: &Collection, begun: &Begun) -> Result<OtherRecords> {
+        let columns = begun
+            .decision
+            .table
+            .as_ref()
+            .and_then(|it| common_columns(&self.stored.profile.compared, &it.names()));
         let keys =
-            ContentKeys::new(Hasher::new(&self.stored.secret), self.options.key_field.as_deref());
+            ContentKeys::new(Hasher::new(&self.stored.secret), self.options.key_field.as_deref())
+                .within(columns.cloned());
         let is_other =
             |key: &Result<String>| !key.as_ref().is_ok_and(|it| it.starts_with(&keys.prefix));
-        if collection.erased_keys(LogBound::Open).find(is_other).transpose()?.is_some() {
-            self.messages.note("some erased records were imported without comparing rows, so a new file that has their rows stores them again");
+        let erased: BTreeSet<String> =
+            collection.erased_keys(LogBound::Open).filter(is_other).collect::<Result<_>>()?;
+        if !erased.is_empty() {
+            self.messages.note("some erased records were imported without comparing rows, so their rows are only recognised next to their neighbours");
         }
-        let others = OtherRecords::read(collection, keys)?;
+        let others = OtherRecords::read(collection, keys, &erased)?;
         if self.options.on_existing == OnExisting::Revise && !others.is_empty() {
             return Err(Error::invalid(
                 "the collection has records with other keys, which these fields cannot revise; import into a new collection",

@@ -2,6 +2,7 @@
 
 use blockdb::{Object, Value};
 
+use crate::event_time::DERIVED_FIELD;
 use crate::input::{Decimal, begins_with_date, is_placeholder, number, time};
 use crate::spreadsheet::text;
 
@@ -22,7 +23,7 @@ pub enum Sameness {
 /// The bytes that are hashed for these fields.
 pub fn spell(fields: &Object, sameness: Sameness) -> Vec<u8> {
     let mut bytes = Vec::new();
-    for (name, value) in fields.iter() {
+    for (name, value) in fields.iter().filter(|(name, _)| *name != DERIVED_FIELD) {
         let written = match value {
             Value::String(text)
                 if sameness != Sameness::Key
@@ -31,6 +32,8 @@ pub fn spell(fields: &Object, sameness: Sameness) -> Vec<u8> {
                 continue;
             }
             Value::String(text) => meaning(text.trim(), sameness).unwrap_or_else(|| text.clone()),
+            Value::Null if sameness != Sameness::Key => continue,
+            Value::Object(inner) => blockdb::hosting::text::hex(&spell(inner, sameness)),
             other => plain(other),
         };
         bytes.extend([name.as_bytes(), &[END], written.as_bytes(), &[END]].concat());

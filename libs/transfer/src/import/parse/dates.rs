@@ -4,7 +4,9 @@
 use blockdb::{CollectionInfo, Document, Result, Value};
 use jiff::fmt::strtime;
 
-use crate::ImportOptions;
+use crate::event_time::DERIVED_FIELD;
+use crate::event_time::loose::{self, Order};
+use crate::{ImportOptions, OnExisting};
 
 /// The notations of the event time in a file and in its collection.
 #[derive(Clone, Debug)]
@@ -15,16 +17,21 @@ pub struct DateRewrite {
 }
 
 impl DateRewrite {
-    /// Returns `None` unless the options name another notation than that of stored records.
+    /// Returns `None` unless the options name a notation, and the collection has records.
     pub fn of(options: &ImportOptions, info: Option<&CollectionInfo>) -> Option<Self> {
         let settings = &info.filter(|it| it.records > 0)?.settings;
-        let field = settings
-            .time_field
-            .clone()
-            .filter(|own| options.time_field.as_ref().is_none_or(|it| it == own))?;
-        let from =
-            options.time_format.clone().filter(|it| Some(it) != settings.time_format.as_ref())?;
+        let field = settings.time_field.clone().filter(|own| {
+            own != DERIVED_FIELD && options.time_field.as_ref().is_none_or(|it| it == own)
+        })?;
+        let from = options.time_format.clone().filter(|it| {
+            Some(it) != settings.time_format.as_ref() || options.on_existing != OnExisting::Revise
+        })?;
         Some(DateRewrite { field: field.replace('\\', ""), from, to: settings.time_format.clone() })
+    }
+
+    /// Whether the notations differ. Otherwise only the dates that do not fit are rewritten.
+    pub fn is_other(&self) -> bool {
+        self.to.as_ref() != Some(&self.from)
     }
 
     pub fn apply(&self, document: Document) -> Result<Document> {
@@ -47,17 +54,16 @@ impl DateRewrite {
 
     /// A time in the collection's notation. If that would lose a part of it, in ISO 8601, which every collection reads.
     fn rewritten(&self, text: &str) -> Option<String> {
-        let parts = strtime::parse(&self.from, text).ok()?;
-        if parts.offset().is_some() {
-            return Some(parts.to_timestamp().ok()?.to_string());
-        }
-        let time = parts.to_datetime().ok()?;
-        let own = self.to.as_ref().and_then(|format| {
-            let text = strtime::format(format, time).ok()?;
-            (strtime::parse(format, &text).ok()?.to_datetime().ok()? == time).then_some(text)
-        });
-        own.or_else(|| {
-            Some(if parts.hour().is_some() { time.to_string() } else { time.date().to_string() })
-        })
+        let written = match loose::read_as(text, &self.from) {
+            Some(_) if !self.is_other() => return None,
+            exact => exact.or_else(|| loose::read(text, Order::of(&self.from)))?,
+        };
+        let time = written.date.to_datetime(written.clock.unwrap_or_default());
+        let own =
+            self.to.as_ref().filter(|_| written.offset_seconds.is_none()).and_then(|format| {
+                let text = strtime::format(format, time).ok()?;
+                (strtime::parse(format, &text).ok()?.to_datetime().ok()? == time).then_some(text)
+            });
+        own.or_else(|| Some(written.to_string()))
     }
 }

@@ -12,6 +12,7 @@ use blockdb::{Document, Result};
 use memchr::memchr_iter;
 
 use super::{Documents, without_comma};
+use crate::event_time::DerivedTime;
 use crate::input::table::{RowEncoder, Sample};
 
 /// The text that is parsed at a time. This bounds the memory of the results.
@@ -52,6 +53,7 @@ impl<T: Send> ReadAhead<T> {
     pub fn next_row(
         &mut self,
         input: &mut Documents,
+        time: Option<&DerivedTime>,
         finish: impl Fn(Document) -> Option<T> + Sync,
     ) -> Result<Option<(u64, T)>> {
         let Some(table) = input.table.as_deref() else { return Ok(None) };
@@ -74,7 +76,7 @@ impl<T: Send> ReadAhead<T> {
                 Ok(parsed)
             };
             let workers = self.workers.at_most(text.len() / WORKER_BYTES_MIN);
-            let parsed = workers.map_with(tasks.len(), || RowEncoder::new(table), encode)?;
+            let parsed = workers.map_with(tasks.len(), || RowEncoder::new(table, time), encode)?;
             self.parsed.extend(parsed.into_iter().flatten());
         }
         let Some(row) = self.parsed.pop_front_if(|row| row.line == input.line) else {

@@ -71,6 +71,11 @@ impl Documents {
         self.table.as_ref().is_some_and(|table| table.has_keys())
     }
 
+    /// The names of the table's columns.
+    pub fn column_names(&self) -> Vec<String> {
+        self.table.as_ref().map(|table| table.structure.names()).unwrap_or_default()
+    }
+
     /// Whether an earlier import has read the same table with other options.
     pub fn has_other_options(&self) -> bool {
         self.table.as_ref().is_some_and(|table| table.structure.has_other_options)
@@ -226,6 +231,9 @@ impl Documents {
         self.notes.append(&mut table.notes);
         self.structure = Some(table.structure.clone());
         self.line += table.dialect().lines(&text[..length]);
+        if let Some(end) = table.structure.end.filter(|_| self.has_ended) {
+            self.buffer.truncate(self.start + end.max(length));
+        }
         self.start += length;
         // The encoding was checked.
         self.has_lines = Some(true);
@@ -279,7 +287,7 @@ impl Documents {
                 Extent::Whole { length, next } if length > self.text_bytes_max => {
                     (next, Some(Err(too_long())))
                 }
-                Extent::Whole { length, next } => match table.document(&text[..length]) {
+                Extent::Whole { length, next } => match table.document(number, &text[..length]) {
                     Ok(Found::Document(document)) => (next, Some(read(document))),
                     Ok(Found::Nothing) => (next, None),
                     Ok(Found::Summary) => {

@@ -5,6 +5,7 @@ use blockdb::{Error, Result};
 
 use super::evidence::CENTS;
 use super::inference::Candidate;
+use super::number;
 use super::number::Decimal::{self, Comma, Point};
 use super::options::TableOptions;
 use super::rows::{Dialect, Notation};
@@ -79,6 +80,14 @@ pub fn find(
                 Some(Comma) if is_bare_point && !column.has_amounts(Comma) => None,
                 // Programs write a point between commas, but a spreadsheet writes €1.200 as it is shown.
                 None if is_bare_point && dialect.separator == b',' && !has_comma => Some(Point),
+                // Sums of money do not have three decimals, but prices and quantities can.
+                None if !has_comma
+                    && value.contains(',')
+                    && dialect.separator == b','
+                    && number::names_money(column.name) =>
+                {
+                    Some(Point)
+                }
                 usual => usual,
             }
             .ok_or_else(|| doubt(column, value, true, options))

@@ -34,6 +34,8 @@ pub struct Evidence {
     pub ambiguous: Option<Example>,
     /// Whether a number has more digits than a document keeps.
     pub has_long_number: bool,
+    /// A bit for each form of [`number::cents()`] that has occurred. Another value of this form only adds to the count.
+    forms: u64,
     points: Numbers,
     commas: Numbers,
 }
@@ -72,6 +74,17 @@ impl Evidence {
             return;
         }
         self.values += 1;
+        if let Some(cents) = number::cents(value) {
+            let bit = 1 << cents.form;
+            if self.forms & bit != 0 {
+                match cents.decimal {
+                    Decimal::Point => self.points.count += 1,
+                    Decimal::Comma => self.commas.count += 1,
+                }
+                return;
+            }
+            self.forms |= bit;
+        }
         let has_mark = value.bytes().any(|byte| matches!(byte, b'.' | b','));
         let points = number::plain(value, Decimal::Point);
         let commas = match points {

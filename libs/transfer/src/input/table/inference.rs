@@ -6,15 +6,11 @@ use blockdb::Result;
 use super::decimal;
 use super::evidence::{CENTS, Evidence, Example};
 use super::known::Types;
-use super::number::Decimal;
+use super::number::{self, Decimal};
 use super::options::TableOptions;
 use super::rows::{Dialect, Notation};
 use super::types::{Column, Findings, Places, Type, type_option};
 use crate::doubt::{Choice, Setting};
-
-/// Words in the names of columns whose numbers are not versions or codes.
-const AMOUNT_WORDS: &str = "amount balance price total cost fee fees gross quantity debit credit betrag saldo preis montant \
-    importe importo bedrag belopp valor kwota";
 
 /// A column whose type is being determined.
 pub struct Candidate<'e> {
@@ -38,12 +34,11 @@ impl Candidate<'_> {
     pub fn has_amounts(&self, decimal: Decimal) -> bool {
         let numbers = self.evidence.numbers(decimal);
         let is_chosen = self.options.decimal.or(self.options.remembered.decimal) == Some(decimal);
-        let mut words = self.name.split(|it: char| !it.is_alphabetic());
+
         self.reads_amounts
             && (numbers.are_amounts()
                 || (is_chosen && numbers.has_groups && self.evidence.ambiguous.is_some())
-                || words
-                    .any(|word| AMOUNT_WORDS.split(' ').any(|it| it.eq_ignore_ascii_case(word))))
+                || number::names_amount(self.name))
     }
 
     /// Whether all values are numbers, or are missing.

@@ -6,10 +6,10 @@ use memchr::{memchr, memmem};
 use super::copy::Statement;
 use super::header::{self, has_spaces};
 use super::options::{Format, TableOptions};
-use super::preamble;
 use super::rows::{Dialect, NULL, Notation, Sample, Splitter};
 use super::types::{is_missing, shown};
 use super::values::{is_like_log, is_value};
+use super::{preamble, sections};
 use crate::advice::{COLUMNS, HEADER};
 use crate::doubt::{Choice, Setting};
 use crate::input::logs;
@@ -35,6 +35,8 @@ pub struct Layout {
     pub width: usize,
     /// The offset of the first row.
     pub start: usize,
+    /// The offset after the last row, if the file has other tables.
+    pub end: Option<usize>,
 }
 
 /// The name of a column that has none in the file.
@@ -145,6 +147,7 @@ fn detect(
             header: None,
             width: start.columns,
             start: sample.text.len() - table.text.len(),
+            end: None,
         }));
     }
     let skipped = if of_excel.is_some() { sample.text.len().min(line.len() + 1) } else { 0 };
@@ -185,9 +188,28 @@ fn detect(
         let heading = header.map(|_| texts(names)).unwrap_or_default();
         let start = skipped + header.map_or(0, |(_, end)| end);
         let header = header.map(|(line, _)| line);
-        return Ok(Some(Layout { dialect, names: names.clone(), heading, header, width, start }));
+        return Ok(Some(Layout {
+            dialect,
+            names: names.clone(),
+            heading,
+            header,
+            width,
+            start,
+            end: None,
+        }));
     }
-    let line = options.header.or(start.filter(|start| start.has_preamble).map(|start| start.line));
+    let section = if dialect.notation == Notation::Escaped {
+        None
+    } else {
+        sections::choose(sample, dialect, options)?
+    };
+    let line = options
+        .header
+        .or(section.as_ref().map(|it| it.line))
+        .or(start.filter(|start| start.has_preamble || start.columns > 2).map(|start| start.line));
+    if line.is_none() && is_certain && options.whole.is_some() {
+        check_header(rest, dialect, options)?;
+    }
     let mut found = header::find_header(rest, dialect, line)?;
     if found.as_ref().is_some_and(|header| header.has_spaces)
         && dialect.notation != Notation::Escaped
@@ -215,6 +237,7 @@ fn detect(
         heading,
         header: Some(header.line),
         start,
+        end: section.map(|it| it.end),
     }))
 }
 
@@ -226,6 +249,33 @@ fn texts(names: &[Option<String>]) -> Vec<String> {
 /// The fields of the first rows, with their lines.
 fn first_rows(sample: Sample<'_>, dialect: Dialect) -> impl Iterator<Item = (u64, Vec<String>)> {
     sample.cells(dialect).take(header::ROWS_COMPARED).map(|row| (row.line, row.cells))
+}
+
+/// Returns a doubt if the first row has a value, so that it could be a record.
+fn check_header(sample: Sample<'_>, dialect: Dialect, options: &TableOptions) -> Result<()> {
+    let rows: Vec<_> = sample.cells(dialect).take(header::ROWS_COMPARED).collect();
+    let Some(first) = rows.first().filter(|it| it.filled() > 1 && !it.cells[0].starts_with('#'))
+    else {
+        return Ok(());
+    };
+    let Some(value) = first.cells.iter().find(|it| is_value(it)) else { return Ok(()) };
+    let width = rows[rows.len() / 2].cells.len();
+    let header = rows.iter().find(|it| it.cells.len() == width).unwrap_or(first).line;
+    let cause = format!(
+        "the table seems to have no header, because line {} contains {:?}",
+        first.line,
+        shown(value)
+    );
+    Err(options.doubts.raise(
+        cause,
+        [
+            Choice::new(
+                "it has none; you can change these names",
+                [Setting::Columns((0..width).map(numbered).collect())],
+            ),
+            Choice::new(format!("line {header} is the header"), [Setting::Header(header)]),
+        ],
+    ))
 }
 
 /// Refuses to store whole lines as one column if most of them have another separator.

@@ -1,10 +1,14 @@
 //! The reader of numbers as people write them, for the cells of tables and for typed queries. Codes such as `007` and
 //! `+49 30`, and digits beyond 64 bits, are not numbers.
 
+mod cents;
+
 use std::borrow::Cow;
 
 use blockdb::{Document, Value};
 use serde::{Deserialize, Serialize};
+
+pub use self::cents::cents;
 
 /// Significant digits that every 64-bit float preserves (IEEE 754, DBL_DIG).
 const DIGITS_KEPT: usize = 15;
@@ -13,16 +17,47 @@ const GROUP_DIGITS: usize = 3;
 /// Characters that separate thousands in addition to the comma or point: spaces of three widths, and apostrophes.
 const GROUP_MARKS: [char; 5] = [' ', '\u{A0}', '\u{202F}', '\'', '\u{2019}'];
 
-/// Number of letters in the code of a currency.
-const CODE_LETTERS: usize = 3;
+/// Invisible characters around numbers in Hebrew and Arabic text.
+const DIRECTION_MARKS: [char; 2] = ['\u{200E}', '\u{200F}'];
+/// Number of letters in the code of a currency and a mark such as `CR`.
+const CODE_LETTERS: usize = 5;
 /// Signs and codes (ISO 4217) of common currencies. Other letters next to a number could change its value, like `MIO`.
 const CURRENCIES: &[&str] = &[
     "$", "€", "£", "US$", "CA$", "AU$", "NZ$", "HK$", "A$", "C$", "R$", "S$", "¥", "￥", "₹", "₩",
     "₽", "₺", "₪", "₴", "₦", "₱", "฿", "₫", "zł", "Kč", "kr", "USD", "EUR", "GBP", "CHF", "JPY",
     "CNY", "INR", "CAD", "AUD", "NZD", "SEK", "NOK", "DKK", "PLN", "CZK", "BRL", "MXN", "HKD",
     "SGD", "ZAR", "HUF", "RON", "RUB", "TRY", "UAH", "KRW", "ILS", "AED", "THB", "IDR", "MYR",
-    "Ft", "円", "元",
+    "Ft", "円", "元", "원", "Rs", "Rp", "RM", "TL", "Fr", "lei", "Ksh", "NT$", "MX$", "руб", "грн",
+    "лв", "RUR", "RMB", "TWD", "PHP", "VND", "PKR", "NGN", "KES", "EGP", "SAR", "ARS", "CLP",
+    "COP", "BGN", "ISK", "BTC", "ETH", "USDT", "USDC",
 ];
+/// Words in the names of columns with sums of money.
+const MONEY_WORDS: &str = "amount amt balance debit debits credit credits withdrawal withdrawals deposit deposits inflow outflow betrag umsatz soll haben \
+    belastung gutschrift saldo montant débit crédit solde importe monto importo bedrag belopp beløp beløb summa suma kwota částka összeg tutar сумма";
+/// Parts of such names in languages without spaces.
+const MONEY_PARTS: &str = "金额 金額 余额 残高 入金 出金 支出 收入 금액 잔액 입금 출금";
+/// Words in the names of other columns whose numbers are not versions or codes.
+const QUANTITY_WORDS: &str = "price total cost fee fees gross quantity preis valor";
+
+fn has_word(name: &str, words: &str) -> bool {
+    name.to_lowercase()
+        .split(|it: char| !it.is_alphabetic())
+        .any(|word| words.split(' ').any(|it| it == word))
+}
+
+/// Whether a field with this name has sums of money.
+pub fn names_money(name: &str) -> bool {
+    let is_code = has_word(name, "account card id no number code konto");
+    (has_word(name, MONEY_WORDS) && !is_code)
+        || name.ends_with("Amount")
+        || name.ends_with("Balance")
+        || MONEY_PARTS.split(' ').any(|it| name.contains(it))
+}
+
+/// Whether the numbers in a field with this name are quantities.
+pub fn names_amount(name: &str) -> bool {
+    names_money(name) || has_word(name, QUANTITY_WORDS)
+}
 
 /// The character before the decimals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -215,6 +250,8 @@ pub fn amount(text: &str) -> Amount<'_> {
             && let Some((inner, found)) = without_sign(rest)
         {
             (rest, sign) = (inner.trim(), Some(found));
+        } else if rest.starts_with(DIRECTION_MARKS) || rest.ends_with(DIRECTION_MARKS) {
+            rest = rest.trim_matches(DIRECTION_MARKS).trim();
         } else {
             break;
         }
@@ -232,7 +269,10 @@ fn without_currency(text: &str) -> Option<(&str, &'static str)> {
     let is_symbol = |it: char| {
         it == '$'
             || it.is_ascii_alphabetic()
-            || !(it.is_ascii() || it.is_whitespace() || it == '\u{2212}')
+            || !(it.is_ascii()
+                || it.is_whitespace()
+                || matches!(it, '\u{2212}' | '–')
+                || DIRECTION_MARKS.contains(&it))
     };
     let find = |symbol: &str| match symbol {
         "" => None,
@@ -240,15 +280,26 @@ fn without_currency(text: &str) -> Option<(&str, &'static str)> {
     };
     let after = text.trim_start_matches(is_symbol);
     if let Some(currency) = find(&text[..text.len() - after.len()]) {
-        return Some((after, currency));
+        let is_abbreviated = matches!(currency, "Rs" | "Rp" | "Fr" | "kr");
+        return Some((
+            after.strip_prefix('.').filter(|_| is_abbreviated).unwrap_or(after),
+            currency,
+        ));
     }
+    let text = text.strip_suffix('.').unwrap_or(text);
     let before = text.trim_end_matches(is_symbol);
     Some((before, find(&text[before.len()..])?))
 }
 
 fn without_sign(text: &str) -> Option<(&str, &'static str)> {
+    // Banks in Brazil and Germany write one letter after the cents.
+    if let [.., b',', b'0'..=b'9', b'0'..=b'9', b' ', letter @ (b'D' | b'C' | b'S' | b'H')] =
+        text.as_bytes()
+    {
+        return Some((&text[..text.len() - 1], if b"DS".contains(letter) { "-" } else { "+" }));
+    }
     let negative = (text.strip_prefix('(').and_then(|rest| rest.strip_suffix(')')))
-        .or_else(|| text.strip_prefix(['-', '\u{2212}']))
+        .or_else(|| text.strip_prefix(['-', '\u{2212}', '–']))
         .or_else(|| ["-", "DR", "Dr"].iter().find_map(|mark| text.strip_suffix(mark)));
     let positive = || {
         text.strip_prefix('+')

@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 use super::earlier::EarlierTables;
 use super::known::Known;
 use super::number::Decimal;
+use super::rows::Sample;
+use super::sections::STATEMENT_BYTES_MAX;
 use super::structure::Structure;
 use super::types::Type;
 use super::whole::WholeFile;
@@ -77,6 +79,14 @@ impl TableOptions {
     /// Whether amounts and totals are recognised. Otherwise the table is taken literally.
     pub fn interprets(&self) -> bool {
         !self.is_plain && !self.is_export
+    }
+
+    /// Whether `sample` is a whole file that is short enough for a closer look at each row.
+    pub(super) fn is_statement(&self, sample: Sample<'_>) -> bool {
+        self.interprets()
+            && self.whole.is_some()
+            && sample.has_ended
+            && sample.text.len() <= STATEMENT_BYTES_MAX
     }
 
     /// A column with a declared type that is not among `names`.

@@ -2,6 +2,7 @@
 
 use super::header::ROWS_COMPARED;
 use super::rows::{Dialect, Sample, TextRow};
+use super::sections::{STATEMENT_BYTES_MAX, is_dated_header};
 use super::values::{begins_with_date, is_value};
 
 /// Number of rows below a header that are compared with it.
@@ -36,11 +37,12 @@ fn has_date(row: &TextRow) -> bool {
 pub fn find(sample: Sample<'_>, dialect: Dialect, separators: &[u8]) -> Option<Start> {
     let start = |separator: &u8| {
         let dialect = Dialect { separator: *separator, ..dialect };
+        memchr::memchr(*separator, &sample.text[..sample.text.len().min(STATEMENT_BYTES_MAX)])?;
         let end_line = sample.line + ROWS_COMPARED as u64;
         let length = sample.rows(dialect).take_while(|row| row.line < end_line).last()?.next;
         let rows: Vec<TextRow> =
             Sample { text: &sample.text[..length], ..sample }.cells(dialect).collect();
-        let header = header(&rows);
+        let header = dated_header(&rows).or_else(|| header(&rows));
         let at = header.or_else(|| first_record(&rows))?;
         let columns = if header.is_some() { rows[at].filled() } else { rows[at].cells.len() };
         // A line with wrong quotes could be the header.
@@ -60,6 +62,23 @@ pub fn find(sample: Sample<'_>, dialect: Dialect, separators: &[u8]) -> Option<S
     let rank = |start: &Start| (start.has_header, start.columns);
     found.sort_by_key(rank);
     found.pop().filter(|best| found.last().is_none_or(|second| rank(second) < rank(best)))
+}
+
+/// The place of the widest header that names a column of dates, among those before the first records.
+fn dated_header(rows: &[TextRow]) -> Option<usize> {
+    let is_record = |row: &TextRow| {
+        row.filled() > 2
+            && (begins_with_date(&row.cells[0])
+                || (row.filled() > LABELLED_CELLS_MAX && has_date(row)))
+    };
+    let end = (0..rows.len())
+        .filter(|at| is_record(&rows[*at]))
+        .nth(2 * RECORDS_ABOVE_MAX)
+        .unwrap_or(rows.len());
+    (0..end)
+        .rev()
+        .filter(|at| is_dated_header(&rows[*at], &rows[at + 1..]))
+        .max_by_key(|at| rows[*at].filled())
 }
 
 /// The place of the header: the row with most names and no value, if rows with values follow, and those above are different.
@@ -96,14 +115,27 @@ fn header(rows: &[TextRow]) -> Option<usize> {
         .then_some(at)
 }
 
-/// The place of the first row, if it has a date and a number where the rows below have them. Only titles can be above it.
+/// The place of the first row, if it has a date and a number where the rows below have them. Only titles and labels can be above it.
 fn first_record(rows: &[TextRow]) -> Option<usize> {
-    let at = rows.iter().position(|row| row.filled() > 1)?;
+    let width = rows[rows.len().checked_sub(1)?.div_ceil(2)].cells.len();
+    let at = rows.iter().position(|row| {
+        row.filled() > 1
+            && (row.cells.len() >= width
+                || row.filled() > LABELLED_CELLS_MAX
+                || begins_with_date(&row.cells[0]))
+    })?;
+    if rows[..at]
+        .iter()
+        .any(|row| row.filled() > 1 && !has_value(row) && !row.cells[0].ends_with(':'))
+    {
+        return None;
+    }
     let first = &rows[at].cells;
     let date = first.iter().position(|cell| begins_with_date(cell))?;
-    let is_alike =
-        |row: &&TextRow| row.cells.len() == first.len() && begins_with_date(&row.cells[date]);
+    let is_alike = |row: &&TextRow| {
+        row.cells.len().abs_diff(first.len()) <= first.len() / 3
+            && row.cells.get(date).is_some_and(|it| begins_with_date(it))
+    };
     let has_number = first.iter().any(|cell| is_value(cell) && !begins_with_date(cell));
-    (first.len() > 2 && has_number && rows.iter().filter(is_alike).count() * 2 > rows.len())
-        .then_some(at)
+    (has_number && rows.iter().filter(is_alike).count() * 2 > rows.len() - at).then_some(at)
 }

@@ -1,6 +1,6 @@
 //! Splits the text of a table into rows, and rows into fields.
 //!
-//! The crate `csv-collection` parses the fields. It accepts any text, so the quotes are checked before. Otherwise a forgotten
+//! The crate `csv-core` parses rows with quotes inside of fields. It accepts any text, so the quotes are checked before. Otherwise a forgotten
 //! quote would join the following rows to one field.
 
 use blockdb::{Error, Result};
@@ -201,9 +201,10 @@ impl Fields {
         (0..self.count).rev().find(has_text).map_or(0, |last| last + 1)
     }
 
-    /// Whether the row fits a table with these `columns`. `width` includes fields at the end that have no name and no value.
-    pub fn fit(&self, columns: usize, width: usize) -> bool {
-        (columns..=width).contains(&self.len()) && self.filled() <= columns
+    /// Whether the row fits a table with these `columns`, of which the last are `optional`.
+    /// `width` includes fields at the end that have no name and no value.
+    pub fn fit(&self, columns: usize, optional: usize, width: usize) -> bool {
+        (columns - optional..=width).contains(&self.len()) && self.filled() <= columns
     }
 
     /// The trimmed text of each field.
@@ -211,6 +212,13 @@ impl Fields {
         let text =
             |place| String::from_utf8_lossy(self.get(place).unwrap_or_default()).trim().to_owned();
         (0..self.count).map(text).collect()
+    }
+
+    /// Appends a space and `text` to the field at `place`, if the row has it.
+    pub fn append(&mut self, place: usize, text: &str) {
+        let Some(&end) = self.ends[..self.count].get(place) else { return };
+        self.text.splice(end..end, b" ".iter().copied().chain(text.bytes()));
+        self.ends[place..self.count].iter_mut().for_each(|end| *end += 1 + text.len());
     }
 
     /// Removes all fields.
@@ -237,20 +245,15 @@ impl Fields {
 pub struct Splitter {
     pub dialect: Dialect,
     pub fields: Fields,
-    reader: Reader,
+    /// Built when a row needs it, because this takes as long as splitting hundreds of rows.
+    reader: Option<Reader>,
     /// The row without the spaces after separators.
     packed: Vec<u8>,
 }
 
 impl Splitter {
     pub fn new(dialect: Dialect) -> Self {
-        let mut builder = ReaderBuilder::new();
-        builder
-            .delimiter(dialect.separator)
-            .terminator(Terminator::Any(dialect.line_end))
-            .quoting(dialect.notation == Notation::Quoted);
-        let reader = builder.build();
-        Splitter { dialect, fields: Fields::default(), reader, packed: Vec::new() }
+        Splitter { dialect, fields: Fields::default(), reader: None, packed: Vec::new() }
     }
 
     /// Splits a row, whose end was found with [`Dialect::extent`].
@@ -258,7 +261,7 @@ impl Splitter {
         if self.dialect.notation == Notation::Escaped {
             return copy::split(row, self.dialect.separator, &mut self.fields);
         }
-        let has_tab = self.dialect.is_blank(b'\t') && row.contains(&b'\t');
+        let has_tab = self.dialect.is_blank(b'\t') && memchr(b'\t', row).is_some();
         if !self.dialect.skips_space && !has_tab {
             self.parse(row);
             return Ok(());
@@ -271,13 +274,45 @@ impl Splitter {
         Ok(())
     }
 
+    /// Splits a row in which quotes only enclose whole fields. Returns `None` for any other row.
+    fn parse_simple(&mut self, mut row: &[u8]) -> Option<()> {
+        let Dialect { separator, notation, .. } = self.dialect;
+        let Fields { text, ends, count, .. } = &mut self.fields;
+        text.clear();
+        ends.clear();
+        while !row.is_empty() || !ends.is_empty() {
+            let (field, rest) = match row {
+                [b'"', inner @ ..] if notation == Notation::Quoted => {
+                    let length = memchr(b'"', inner)?;
+                    (&inner[..length], &inner[length + 1..])
+                }
+                _ => row.split_at(memchr(separator, row).unwrap_or(row.len())),
+            };
+            text.extend_from_slice(field);
+            ends.push(text.len());
+            if rest.is_empty() {
+                break;
+            }
+            row = rest.strip_prefix(&[separator])?;
+        }
+        *count = ends.len();
+        Some(())
+    }
+
     fn parse(&mut self, row: &[u8]) {
+        if self.parse_simple(row).is_some() {
+            return;
+        }
+        let Dialect { separator, line_end, .. } = self.dialect;
+        let reader = self.reader.get_or_insert_with(|| {
+            ReaderBuilder::new().delimiter(separator).terminator(Terminator::Any(line_end)).build()
+        });
         let Fields { text, ends, count, .. } = &mut self.fields;
         // The parser needs a free byte even if it writes nothing.
         if text.len() < row.len() + 1 {
             text.resize(row.len() + 1, 0);
         }
-        if ends.is_empty() {
+        if ends.len() < FIELDS_EXPECTED {
             ends.resize(FIELDS_EXPECTED, 0);
         }
         *count = 0;
@@ -285,7 +320,7 @@ impl Splitter {
         for mut part in [row, &[self.dialect.line_end][..]] {
             while !part.is_empty() {
                 let (result, read, written, ended) =
-                    self.reader.read_record(part, &mut text[length..], &mut ends[*count..]);
+                    reader.read_record(part, &mut text[length..], &mut ends[*count..]);
                 part = &part[read..];
                 length += written;
                 *count += ended;

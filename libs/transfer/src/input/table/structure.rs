@@ -1,6 +1,6 @@
 //! Determines how a table is read: its separator, its columns and their types.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 use blockdb::hosting::text::without_mark;
 use blockdb::{Error, Result};
@@ -12,13 +12,15 @@ use super::evidence::Evidence;
 use super::heading::{Heading, Likeness};
 use super::inference::infer;
 use super::layout::{self, Layout};
+use super::number;
 use super::options::TableOptions;
+use super::ragged::{self, Continuation};
 use super::rows::{Dialect, Fields, Notation, Sample, Splitter, TextRow};
 use super::summary::Summaries;
-use super::survey::{Gathered, Shape, gather};
+use super::survey::{Gathered, Shape, gather, is_day_first};
 use super::types::{Column, Type};
 use super::values::{begins_with_date, is_value};
-use crate::advice::{COLUMNS, HEADER, TYPES, trailing_column};
+use crate::advice::{AS_IS, COLUMNS, HEADER, TYPES, trailing_column};
 
 /// How a table is read. The state file stores it, so that the rest of a file is read like its beginning.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -31,6 +33,18 @@ pub struct Structure {
     pub start: usize,
     /// Hash of this text.
     beginning: u64,
+    /// The number of fields that a row can lack at its end.
+    #[serde(default)]
+    pub(super) optional: usize,
+    /// Length of the text up to the end of the table, if the file has other tables.
+    #[serde(default)]
+    pub end: Option<usize>,
+    /// The line of the header.
+    #[serde(skip)]
+    pub header: Option<u64>,
+    /// Empty with a state file, because a growing file can continue a row that is stored already.
+    #[serde(skip)]
+    pub(super) continuations: BTreeMap<u64, Vec<Continuation>>,
     /// The options for tables.
     pub(super) options: String,
     /// Length and hash of the text up to the end of the first row. They identify the table under any name.
@@ -73,14 +87,37 @@ impl Structure {
         let Some(layout) = layout::find(sample, options, statement, is_certain)? else {
             return Ok(None);
         };
-        let Layout { dialect, mut names, heading, header, mut width, start } = layout;
-        if header.is_some()
-            && options.columns.is_empty()
-            && options.whole.is_some()
-            && options.interprets()
-        {
-            complete_names(&mut names, width, sample.after(start, dialect), dialect, notes);
+        let Layout { dialect, mut names, heading, header, mut width, start, end } = layout;
+        let sample = Sample {
+            text: &sample.text[..end.unwrap_or(usize::MAX).clamp(start, sample.text.len())],
+            ..sample
+        };
+        if let Some(line) = header.filter(|_| end.is_some()) {
+            let last = sample.line + dialect.lines(sample.text.trim_ascii_end());
+            notes.push(format!(
+                "only the table in lines {line} to {last} is read; {HEADER} chooses another one"
+            ));
         }
+        let rows = sample.after(start, dialect);
+        if ends_with_separator(rows, dialect, width, header, &heading)? {
+            notes.push("each row ends with a separator, which is left out".to_owned());
+            width += 1;
+        }
+        let mut fields_min = names.len();
+        if options.whole.is_some() && options.interprets() && statement.is_none() {
+            let first: Vec<_> = rows.cells(dialect).take(super::header::ROWS_COMPARED).collect();
+            let lengths = ragged::lengths(&first, dialect, names.len(), width);
+            fields_min = *lengths.start();
+            if fields_min < names.len() {
+                notes
+                    .push("rows that are shorter than the header lack its last columns".to_owned());
+            }
+            if options.columns.is_empty() {
+                width = *lengths.end();
+                complete_names(&mut names, width, &first, notes);
+            }
+        }
+        let optional = names.len() - fields_min;
         if header.is_none()
             && options.columns.is_empty()
             && names.first() == Some(&Some(layout::numbered(0)))
@@ -101,14 +138,16 @@ impl Structure {
                 "the names of the columns are in line {line}, and everything above it is left out"
             ));
         }
-        let rows = sample.after(start, dialect);
-        if ends_with_separator(rows, dialect, width, header, &heading)? {
-            notes.push("each row ends with a separator, which is left out".to_owned());
-            width += 1;
-        }
-        let table =
-            Shape { dialect, names: &names, width, header, heading: &Heading::new(&heading) };
-        let Gathered { evidence, summaries, is_day_first } = gather(rows, &table, options)?;
+        let table = Shape {
+            dialect,
+            names: &names,
+            width,
+            optional,
+            header,
+            heading: &Heading::new(&heading),
+        };
+        let Gathered { evidence, summaries, is_day_first: shown_by_rows } =
+            gather(rows, &table, options)?;
         name_columns(&mut names, &evidence, header.filter(|_| options.columns.is_empty()))?;
         let types = statement.map(|statement| &statement.types);
         let columns = infer(names, &evidence, dialect, options, types, notes)?;
@@ -123,8 +162,36 @@ impl Structure {
                 )));
             }
         }
+        let has_payments = columns.iter().any(|it| {
+            it.findings.decimals.is_some() && it.name.as_deref().is_some_and(number::names_amount)
+        });
+        let date = summaries
+            .date_column
+            .filter(|_| has_payments && options.is_statement(rows) && options.tables.is_none());
+        let has_texts = |place: usize| {
+            columns.get(place).is_some_and(|it| it.kind == Type::Text && it.findings.has_values)
+        };
+        let continuations = date
+            .map(|date| ragged::continuations(rows, dialect, date, has_texts))
+            .unwrap_or_default();
+        if !continuations.is_empty() {
+            notes.push(format!(
+                "rows with only a text continue the row above them; {AS_IS} stores them as records"
+            ));
+        }
+        // The period above the header is written like the dates below it.
+        let above = sample.text[..start].split(|it| !it.is_ascii_digit() && *it != b'/');
+        let is_day_first = shown_by_rows.or_else(|| {
+            above
+                .filter(|it| it.len() == "14/03/2026".len() && it[5] == b'/')
+                .find_map(is_day_first)
+        });
         Ok(Some(Structure {
             dialect,
+            optional,
+            end,
+            header,
+            continuations,
             columns,
             width,
             start,
@@ -137,6 +204,11 @@ impl Structure {
             is_day_first,
             has_other_options: !earlier.is_empty(),
         }))
+    }
+
+    /// The names of the columns that have one.
+    pub fn names(&self) -> Vec<String> {
+        self.columns.iter().filter_map(|it| it.name.clone()).collect()
     }
 
     /// Whether the structure was determined for this table.
@@ -198,13 +270,14 @@ fn ends_with_separator(
             let is_whole = !field(place - 1).iter().any(|byte| b"/:".contains(byte));
             let ends_with_digit = field(place - 1).last().is_some_and(u8::is_ascii_digit);
             is_whole
+                && !begins_with_date(&String::from_utf8_lossy(field(place - 1)))
                 && ends_with_digit
                 && digits > 0
                 && !field(place)[digits..].iter().any(u8::is_ascii_digit)
         };
         is_dated = is_dated || (!has_rows && has_date(fields));
         has_rows = true;
-        may_have_comma &= (1..width).any(is_split);
+        may_have_comma = may_have_comma && (1..width).any(is_split);
     }
     if has_rows && may_have_comma {
         return Err(Error::invalid(format!(
@@ -221,13 +294,13 @@ fn ends_with_separator(
 fn complete_names(
     names: &mut Vec<Option<String>>,
     width: usize,
-    rows: Sample<'_>,
-    dialect: Dialect,
+    first: &[TextRow],
     notes: &mut Vec<String>,
 ) {
-    let first: Vec<_> = rows.cells(dialect).take(super::header::ROWS_COMPARED).collect();
     let has = |row: &TextRow, is_wanted: fn(&str) -> bool| row.cells.iter().any(|it| is_wanted(it));
-    if !first.iter().any(|row| has(row, begins_with_date)) || !has(&first[0], is_value) {
+    if !first.iter().any(|row| has(row, begins_with_date))
+        || first.iter().find(|row| row.filled() > 1).is_none_or(|row| !has(row, is_value))
+    {
         return;
     }
     let mut seen = HashSet::new();

@@ -6,27 +6,33 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::header::ROWS_COMPARED;
 use super::number::{self, Decimal};
-use super::rows::{Dialect, Fields, Row, Sample, Splitter};
+use super::rows::{Dialect, Fields, Row, Sample, Splitter, TextRow};
+use super::survey::Shape;
 use super::types::is_placeholder;
-use super::values::{begins_with_date, is_value};
+use super::values::{begins_with_date, is_month, is_value};
+use crate::event_time::words::names_date;
 
 /// Number of rows at the end of a table that can be its footer.
-pub const FOOTER_ROWS_MAX: usize = 32;
+pub const FOOTER_ROWS_MAX: usize = 64;
 /// Words for a total in common languages.
 const TOTALS: &str = "total totals subtotal sum gesamt gesamtsumme gesamtbetrag summe zwischensumme somme totale somma suma summa \
     totaal totalt totaux razem celkem итого 合計 合计 总计 合计金额 합계";
 /// Words for a balance. Without a column of dates, such a row can be data.
-const BALANCES: &str = "balance saldo solde kontostand anfangssaldo endsaldo";
+const BALANCES: &str = "balance saldo solde kontostand anfangssaldo endsaldo saldovortrag schlusssaldo остаток 余额 残高";
 /// Other words of such labels.
-const QUALIFIERS: &str = "grand sub account transactions amount opening closing beginning ending final initial alter neuer";
+const QUALIFIERS: &str = "grand sub account transactions amount opening closing beginning ending final initial alter neuer brought carried forward previous \
+    available current start end anterior inicial iniziale finale";
 
 /// The rows of a table that are left out.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Summaries {
     /// The first column in which most rows have a date.
     pub date_column: Option<usize>,
-    /// Hashes of the rows of the footer. Line numbers would be wrong after the file has grown.
+    /// Hashes of the rows of the footer, and of titles below the header. Line numbers would be wrong after the file has grown.
     footer: Vec<u64>,
+    /// The columns in which no payment has a value, if one of them is for balances.
+    #[serde(default)]
+    balance_columns: Vec<usize>,
 }
 
 fn words(label: &str) -> impl Iterator<Item = String> {
@@ -49,17 +55,56 @@ fn filled(cells: &[String]) -> Vec<&str> {
 
 impl Summaries {
     /// Looks for the column of dates in the first `rows`.
-    pub fn begin(rows: Sample<'_>, dialect: Dialect, columns: usize) -> Self {
-        let first: Vec<_> = rows
-            .cells(dialect)
-            .take(ROWS_COMPARED)
-            .filter(|row| row.cells.len() >= columns && row.filled() > 1)
+    pub fn begin(rows: Sample<'_>, table: &Shape<'_>) -> Self {
+        let columns = table.names.len();
+        let first: Vec<_> = rows.cells(table.dialect).take(ROWS_COMPARED).collect();
+        let whole: Vec<_> = first
+            .iter()
+            .filter(|row| row.cells.len() + table.optional >= columns && row.filled() > 1)
             .collect();
-        let has_dates = |place: &usize| {
-            let dates = first.iter().filter(|row| begins_with_date(&row.cells[*place])).count();
-            dates > 0 && dates * 2 >= first.len()
+        let dated = |place: usize| {
+            whole
+                .iter()
+                .filter(move |row| row.cells.get(place).is_some_and(|it| begins_with_date(it)))
         };
-        Summaries { date_column: (0..columns).find(has_dates), footer: Vec::new() }
+        let with_share = |share: usize| {
+            (0..columns).find(|place| dated(*place).count() * share >= whole.len().max(1))
+        };
+        let Some(date) = with_share(2).or_else(|| with_share(3)) else {
+            return Summaries::default();
+        };
+
+        let payments: Vec<_> = dated(date).collect();
+        let mut balance_columns: Vec<usize> = (0..columns)
+            .filter(|place| {
+                payments.iter().all(|row| row.cells.get(*place).is_none_or(String::is_empty))
+            })
+            .collect();
+        if !balance_columns
+            .iter()
+            .filter_map(|place| table.names[*place].as_ref())
+            .any(|it| is_label(it, &[BALANCES]))
+        {
+            balance_columns.clear();
+        }
+        // The number of a card, or the units of the columns, can precede the first row.
+        let is_title = |row: &&TextRow| {
+            let is_text = |cell: &String| !is_value(cell);
+            columns > 2
+                && row.cells.iter().all(is_text)
+                && (row.cells.len() == 1
+                    || row
+                        .cells
+                        .get(date)
+                        .is_some_and(|it| names_date(it) || it.starts_with("---")))
+        };
+        let end = first.iter().take_while(is_title).last().map_or(0, |row| row.line);
+        let footer = rows
+            .rows(table.dialect)
+            .take_while(|row| row.line <= end)
+            .map(|row| xxh3_64(row.text))
+            .collect();
+        Summaries { date_column: Some(date), footer, balance_columns }
     }
 
     /// Whether a row is left out.
@@ -74,20 +119,31 @@ impl Summaries {
         if date.first().is_some_and(u8::is_ascii_digit) {
             return false;
         }
+        // Most other dates begin with a month.
+        if date.last().is_some_and(u8::is_ascii_digit)
+            && date.get(..3).is_some_and(|it| is_month(&String::from_utf8_lossy(it)))
+        {
+            return false;
+        }
         let lists = [TOTALS, BALANCES];
         let date = String::from_utf8_lossy(date);
         if !date.trim().is_empty() && !is_placeholder(date.trim()) {
             // Banks put headings such as `Posted Transactions` between the rows.
-            let is_heading = fields.filled() == 1 && words(&date).any(|it| it == "transactions");
+            let is_heading = fields.filled() == 1
+                && ((fields.len() > 2 && !begins_with_date(date.trim()))
+                    || words(&date).any(|it| it == "transactions"));
             return is_heading
                 || words(&date).next().is_some_and(|it| is_in(&lists, &it))
                 || is_label(&date, &lists);
         }
         let cells = fields.texts();
         let filled = filled(&cells);
-        filled.split_first().is_some_and(|(label, rest)| {
-            is_label(label, &lists) && rest.iter().all(|it| is_value(it) && !begins_with_date(it))
-        })
+        let is_balance = |(place, cell): (usize, &String)| {
+            cell.is_empty() || self.balance_columns.contains(&place)
+        };
+        let is_labelled = filled.iter().take(3).any(|it| is_label(it, &lists));
+        cells.iter().enumerate().all(is_balance)
+            || (is_labelled && !filled.iter().any(|it| begins_with_date(it)))
     }
 
     /// Finds the footer among the `last` rows of a table that begins with `table`.
@@ -123,8 +179,11 @@ impl Summaries {
                     let is_apart =
                         rows[..at].iter().rev().take_while(|it| !is_dated(it)).any(is_blank);
                     let is_called_total = cells.iter().any(|it| is_label(it, &[TOTALS]));
+                    let has_only_numbers =
+                        filled(cells).iter().all(|it| is_value(it) && !begins_with_date(it));
                     is_remark(cells, place, columns, is_apart)
-                        || (is_called_total && has_sum(cells, row.line, table, dialect))
+                        || ((is_called_total || has_only_numbers)
+                            && has_sum(cells, row.line, table, dialect))
                 }
                 None => {
                     let filled = filled(cells);
@@ -134,7 +193,7 @@ impl Summaries {
             };
             if !is_footer {
                 // Only rows that follow a record are a footer.
-                self.footer = footer;
+                self.footer.extend(footer);
                 return;
             }
             footer.push(xxh3_64(row.text));
@@ -153,6 +212,17 @@ fn is_remark(cells: &[String], place: usize, columns: usize, is_apart: bool) -> 
         return false;
     }
     if is_label(first, &lists) || words(date).any(|it| is_in(&lists, &it)) {
+        return true;
+    }
+    let is_prose = first.split(' ').count() > 2;
+    // A label with a figure, or a sentence, is where the date belongs. A payment can have a word such as `Pending` there.
+    let is_labelled = place == 0
+        && date.starts_with(char::is_alphabetic)
+        && (date.ends_with(':')
+            || is_prose
+            || (filled.len() <= 2 && columns > 3)
+            || (is_apart && filled.len() * 2 <= columns));
+    if is_labelled {
         return true;
     }
     if cells.len() != columns {

@@ -27,6 +27,8 @@ pub struct Shape<'a> {
     pub dialect: Dialect,
     pub names: &'a [Option<String>],
     pub width: usize,
+    /// The number of fields that a row can lack at its end.
+    pub optional: usize,
     pub header: Option<u64>,
     pub heading: &'a Heading,
 }
@@ -98,7 +100,7 @@ pub fn gather(sample: Sample<'_>, table: &Shape<'_>, options: &TableOptions) -> 
     let workers = Workers::of(&Host::real());
     let has_summaries = options.interprets() && table.dialect.notation != Notation::Escaped;
     let mut summaries = match has_summaries {
-        true => Summaries::begin(sample, table.dialect, columns.len()),
+        true => Summaries::begin(sample, table),
         false => Summaries::default(),
     };
     each_part(sample, table.dialect, options, |rows, is_last| {
@@ -158,8 +160,10 @@ impl Shape<'_> {
                 }
                 _ => continue,
             }
-            if !fields.fit(columns.len(), self.width) {
-                counts.misfits += 1;
+            if !fields.fit(columns.len(), self.optional, self.width) {
+                // A row that only continues a text says nothing about the header.
+                counts.misfits +=
+                    u64::from(summaries.date_column.is_none() || fields.get(0).is_some());
                 counts.first_misfit.get_or_insert(Misfit { line: row.line, fields: fields.len() });
                 continue;
             }
@@ -237,7 +241,7 @@ impl ColumnSurvey {
 }
 
 /// Whether a date such as `14/3/2026` begins with the day. Returns `None` if it does not show this.
-fn is_day_first(date: &[u8]) -> Option<bool> {
+pub fn is_day_first(date: &[u8]) -> Option<bool> {
     let is_day = |tens: u8, ones: u8| {
         matches!((tens, ones), (b'1', b'3'..=b'9') | (b'2' | b'3', b'0'..=b'9'))
     };

@@ -14,7 +14,7 @@ use crate::input::time;
 /// Number of characters of a value that messages show.
 const SHOWN_CHARS: usize = 40;
 /// Words with which databases, R and spreadsheets write a missing value.
-const MISSING: [&str; 6] = ["NULL", "NA", "N/A", "#N/A", "n.a.", "None"];
+const MISSING: [&str; 7] = ["NULL", "NA", "N/A", "#N/A", "n.a.", "None", "Not available"];
 
 /// Type of the values in a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -131,7 +131,12 @@ impl Column {
                 let json = to_float(self.amount(trimmed)?);
                 number::value(&json).filter(|_| number::is_exact(&json))?
             }
-            Type::Number => number::value(&self.number(trimmed)?)?,
+            Type::Number => match number::cents(trimmed).filter(|it| {
+                self.reads_amounts && it.decimal == self.decimal && self.places == Places::Any
+            }) {
+                Some(cents) => Value::Float(cents.value),
+                None => number::value(&self.number(trimmed)?)?,
+            },
             Type::Bool => Value::Bool(read_bool(trimmed, self.is_declared)? == "true"),
             Type::Timestamp => Value::Timestamp(time::parse_or_count(trimmed).ok()?),
         };

@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use super::number::{self, Decimal};
 use super::types::read_bool;
+use crate::event_time::loose;
 
 const MONTHS: [&str; 12] = [
     "january",
@@ -65,6 +66,11 @@ fn is_one_of(names: &[&str], word: &str) -> bool {
 
 /// Whether the text begins with day, month and year in any order, such as `3/4/26`, `2026-03-04T09:30` or `4 Mar 2026`.
 pub fn begins_with_date(text: &str) -> bool {
+    text.contains(|it: char| it.is_ascii_digit())
+        && (begins_with_english_date(text) || loose::is_date(text))
+}
+
+fn begins_with_english_date(text: &str) -> bool {
     if text.len() == "20260304".len()
         && text.starts_with("20")
         && jiff::civil::Date::strptime("%Y%m%d", text).is_ok()

@@ -1,0 +1,87 @@
+//! The words in dates and in the names of their columns, in common languages.
+
+/// The names of each month. An abbreviation has their first three or more letters.
+const MONTHS: [&str; 12] = [
+    "january januari jänner janvier enero gennaio janeiro ianuarie stycznia ocak января",
+    "february februari février fevrier febrero febbraio fevereiro februarie lutego şubat февраля",
+    "march märz mrz maart mrt mars marzo março martie marts marca марта",
+    "april aprile aprilie avril abril kwietnia nisan апреля",
+    "may mai maio mayo mei maggio maja mayıs мая май",
+    "june juni junio junho juin giugno iunie czerwca haziran июня",
+    "july juli julio julho juillet luglio iulie lipca temmuz июля",
+    "august augustus augusti août aout agosto sierpnia ağustos августа",
+    "september septembre septiembre settembre setembro septembrie września eylül сентября",
+    "october oktober octobre octubre ottobre outubro octombrie października ekim октября",
+    "november novembre noviembre novembro noiembrie listopada kasım ноября",
+    "december dezember desember décembre decembre diciembre dicembre dezembro decembrie grudnia aralık декабря",
+];
+/// Words that add nothing to a date.
+const FILLERS: &str = "t at um à de of st nd rd th г kl uhr mo di mi do fr sa so mon tue tues wed thu thur thurs fri sat sun \
+    monday tuesday wednesday thursday friday saturday sunday";
+/// Parts of the names of dates.
+const DATES: &str = "date datum dátum data dato fecha buchung valuta tarih tanggal päivä dag day posted дата ημερομηνία תאריך \
+    ngày วันที่ 日 일자 일시 거래일 날짜";
+/// Parts of the names of times of day.
+const CLOCKS: &str =
+    "time zeit tijd tid heure hora ora hour godzina czas čas saat aika время 时间 時間 時刻 시간";
+
+/// An abbreviation of a time zone that has one meaning. `CST` and `IST` have several.
+pub struct Abbreviation {
+    letters: &'static str,
+    pub offset_hours: i8,
+    /// A zone that uses it.
+    pub zone: &'static str,
+}
+
+const fn abbreviation(letters: &'static str, offset_hours: i8, zone: &'static str) -> Abbreviation {
+    Abbreviation { letters, offset_hours, zone }
+}
+
+static ABBREVIATIONS: [Abbreviation; 17] = [
+    abbreviation("Z", 0, "UTC"),
+    abbreviation("UTC", 0, "UTC"),
+    abbreviation("GMT", 0, "UTC"),
+    abbreviation("BST", 1, "Europe/London"),
+    abbreviation("CET", 1, "Europe/Berlin"),
+    abbreviation("CEST", 2, "Europe/Berlin"),
+    abbreviation("MEZ", 1, "Europe/Berlin"),
+    abbreviation("MESZ", 2, "Europe/Berlin"),
+    abbreviation("EET", 2, "Europe/Athens"),
+    abbreviation("EEST", 3, "Europe/Athens"),
+    abbreviation("JST", 9, "Asia/Tokyo"),
+    abbreviation("EST", -5, "America/New_York"),
+    abbreviation("EDT", -4, "America/New_York"),
+    abbreviation("MST", -7, "America/Denver"),
+    abbreviation("MDT", -6, "America/Denver"),
+    abbreviation("PST", -8, "America/Los_Angeles"),
+    abbreviation("PDT", -7, "America/Los_Angeles"),
+];
+
+pub fn zone(word: &str) -> Option<&'static Abbreviation> {
+    ABBREVIATIONS.iter().find(|it| it.letters == word)
+}
+
+/// The number of a month, from 1.
+pub fn month(word: &str) -> Option<u32> {
+    word.chars().nth(2)?;
+    // In French, this begins both June and July.
+    let word = Some(word.to_lowercase()).filter(|it| it != "jui")?;
+    (1..)
+        .zip(MONTHS)
+        .find(|(_, names)| names.split(' ').any(|it| it.starts_with(&word)))
+        .map(|it| it.0)
+}
+
+pub fn is_filler(word: &str) -> bool {
+    !word.is_empty() && FILLERS.split(' ').any(|it| it.eq_ignore_ascii_case(word))
+}
+
+/// Whether a name can be that of a time of day.
+pub fn names_clock(name: &str) -> bool {
+    super::has_part(name, CLOCKS)
+}
+
+/// Whether a name can be that of a date.
+pub fn names_date(name: &str) -> bool {
+    super::has_part(name, DATES) || names_clock(name)
+}

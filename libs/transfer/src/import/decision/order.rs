@@ -1,0 +1,153 @@
+//! Finds out whether dates such as `03/04/2026` begin with the day, the month or the year.
+
+use std::collections::BTreeSet;
+
+use blockdb::{Code, Error, Result, Value};
+use jiff::civil::Date;
+
+use super::time::Beginning;
+use crate::event_time::loose::{self, Order};
+use crate::import::run::Request;
+use crate::input::Decimal;
+use crate::spreadsheet::text;
+
+/// The days that a monthly statement spans at most.
+const STATEMENT_DAYS: i64 = 45;
+/// So many days are hardly sorted by chance.
+const SORTED_DAYS_MIN: usize = 5;
+/// Currencies of countries that write the day first.
+const DAY_FIRST: [&str; 7] = ["£", "GBP", "₹", "INR", "Rs", "AUD", "NZD"];
+
+fn day(value: &Value, order: Order) -> Option<Date> {
+    loose::read(&text(value), Some(order)).map(|it| it.date)
+}
+
+/// Whether the day is first, if only one order reads the value.
+fn shown_by(value: &Value) -> Option<bool> {
+    let is_day_first = day(value, Order::Day).is_some();
+    (is_day_first != day(value, Order::Month).is_some()).then_some(is_day_first)
+}
+
+fn distance(first: Date, last: Date) -> i64 {
+    last.duration_since(first).as_hours() / 24
+}
+
+/// The days of an input in one order.
+#[derive(Default)]
+struct Days {
+    all: BTreeSet<Date>,
+    last: Option<Date>,
+    rises: bool,
+    falls: bool,
+}
+
+impl Days {
+    fn add(&mut self, value: &Value, order: Order) {
+        let Some(day) = day(value, order) else { return };
+        let last = self.last.replace(day).unwrap_or(day);
+        self.rises |= day > last;
+        self.falls |= day < last;
+        self.all.insert(day);
+    }
+
+    fn span(&self) -> i64 {
+        self.all.first().zip(self.all.last()).map_or(0, |(first, last)| distance(*first, *last))
+    }
+
+    /// Whether these are the days of one statement. Even distances could also be those of a monthly or quarterly payment,
+    /// and a few days of January could be the first days of months.
+    fn are_of_statement(&self) -> bool {
+        let gaps: Vec<i64> = self
+            .all
+            .iter()
+            .zip(self.all.iter().skip(1))
+            .map(|(one, next)| distance(*one, *next))
+            .collect();
+        let are_enough = gaps.len() > 2 || self.all.iter().any(|it| it.month() > 1);
+        are_enough && self.span() <= STATEMENT_DAYS && gaps.iter().any(|gap| *gap != gaps[0])
+    }
+
+    /// Whether these days are sorted and close together, and the others are not.
+    fn are_neater_than(&self, other: &Days) -> bool {
+        self.all.len() >= SORTED_DAYS_MIN
+            && self.rises != self.falls
+            && other.rises
+            && other.falls
+            && self.span() < other.span()
+    }
+}
+
+/// Whether dates with three short numbers span years, but less than one if the year is first.
+pub fn may_begin_with_year(values: &[Value]) -> bool {
+    let span = |order| {
+        let mut days = Days::default();
+        values.iter().for_each(|it| days.add(it, order));
+        days.span()
+    };
+    values.iter().all(|it| day(it, Order::Year).is_some())
+        && span(Order::Year) < 365
+        && span(Order::Day) >= 365
+}
+
+/// Whether the currency or the zone in a table shows a country that writes the day first.
+fn shown_by_country(input: &Beginning<'_>) -> Option<bool> {
+    let columns = &input.table?.columns;
+    if columns.iter().any(|it| it.findings.proves_decimal && it.decimal == Decimal::Comma) {
+        return Some(true);
+    }
+    let mut signs: BTreeSet<&str> = columns.iter().filter_map(|it| it.findings.currency).collect();
+    signs.extend(input.columns.iter().flat_map(|name| name.split([' ', '(', ')', '.', '_'])));
+    let has_dollars = signs.contains("$") || signs.contains("USD");
+    let is_in_each_row = |words: &[&str]| {
+        input.documents.iter().all(|it| {
+            it.iter().any(|(_, value)| value.as_str().is_some_and(|it| words.contains(&it)))
+        })
+    };
+    if is_in_each_row(&["USD"]) {
+        return is_in_each_row(&["PST", "PDT", "EST", "EDT"]).then_some(false);
+    }
+    (!has_dollars && (DAY_FIRST.iter().any(|it| signs.contains(it)) || is_in_each_row(&DAY_FIRST)))
+        .then_some(true)
+}
+
+impl Request {
+    /// Whether the dates in `field` begin with the day. Returns `None` if nothing shows it.
+    pub(super) fn is_day_first(&self, input: &Beginning<'_>, field: &str) -> Result<Option<bool>> {
+        if let Some(is_day_first) = input.table.and_then(|it| it.is_day_first) {
+            return Ok(Some(is_day_first));
+        }
+        // A sort code such as 20-11-45 is not a date.
+        let has_year =
+            |it: &str| it.contains('/') || (it.contains('-') && it.len() >= "03-04-2026".len());
+        let values = input.documents.iter().flat_map(|it| it.iter()).map(|(_, value)| value);
+        let in_fields: BTreeSet<bool> =
+            values.filter(|it| it.as_str().is_some_and(has_year)).filter_map(shown_by).collect();
+        if !in_fields.is_empty() {
+            return Ok(in_fields.first().copied().filter(|_| in_fields.len() == 1));
+        }
+        let mut by_day = Days::default();
+        let mut by_month = Days::default();
+        for item in input
+            .glance
+            .iter()
+            .flat_map(|glance| glance.paths.iter().flat_map(|path| glance.items(path)))
+        {
+            if self.messages.observer.is_cancelled() {
+                return Err(Error::new(Code::Unavailable, "the import was interrupted"));
+            }
+            let Some(value) = item.document.get(field)? else { continue };
+            if let Some(is_day_first) = shown_by(&value) {
+                return Ok(Some(is_day_first));
+            }
+            by_day.add(&value, Order::Day);
+            by_month.add(&value, Order::Month);
+        }
+        let fits_day = by_day.are_of_statement() || by_day.are_neater_than(&by_month);
+        let fits_month = by_month.are_of_statement() || by_month.are_neater_than(&by_day);
+        let by_days = (fits_day != fits_month).then_some(fits_day);
+        Ok(match (by_days, shown_by_country(input)) {
+            (Some(one), Some(other)) if one != other => None,
+            (one, other) => one.or(other),
+        })
+    }
+}
