@@ -47,6 +47,8 @@ impl Total {
         match value {
             Value::Int(int) => self.whole += i128::from(*int),
             Value::Float(float) if self.add_millionths(*float) => self.has_floats = true,
+            // Logs write an empty text for a missing number.
+            Value::String(text) if text.is_empty() => return true,
             _ if self.add_digits(value) => {}
             _ => return false,
         }
