@@ -8,6 +8,7 @@
     python -m pip install duckdb==2.0.1
     python tests/benchmarks/imports.py                      # compare with DuckDB
     python tests/benchmarks/imports.py --pipe-gigabytes 10  # memory for an array from a pipe
+    python tests/benchmarks/imports.py --against OLD --records 200000  # compare two builds
 
 Both programs read the same file into a new database on the same disk, and take turns:
 
@@ -27,6 +28,9 @@ come in no order.
 
 The last row counts the records of one customer. BlockDB reads all documents, because there is no
 index. DuckDB reads one column.
+
+`--against` needs no DuckDB. Two builds take turns with the same files, among them statements
+without keys. Then each imports a statement of ten times the size once, to show its memory.
 """
 
 from __future__ import annotations
@@ -93,11 +97,12 @@ class Run:
     output: str
 
 
-def run(command: Command) -> Run:
+def run(command: Command, is_quiet: bool = False) -> Run:
     """Runs a command to its end."""
     start = time.perf_counter()
     with tempfile.TemporaryFile("w+") as output:
-        process = subprocess.Popen(command, stdout=output)
+        errors = subprocess.DEVNULL if is_quiet else None
+        process = subprocess.Popen(command, stdout=output, stderr=errors)
         memory = wait(process)
         seconds = time.perf_counter() - start
         output.seek(0)
@@ -249,6 +254,58 @@ def show(name: str, runs: list[tuple[Run, Run]], limits: list[tuple[float, float
     )
 
 
+def write_statement(path: Path, count: int, has_clock: bool = False) -> Path:
+    """Writes payments as a bank does: without keys, with local dates and formatted amounts."""
+    with path.open("w") as file:
+        file.write(f"Date,{'Time,' if has_clock else ''}Text,Reference,Amount\n")
+        for number in range(count):
+            mixed = number * 2654435761 % 2**32
+            clock = f"{mixed % 24:02}:{mixed % 59:02}:{mixed % 53:02}," if has_clock else ""
+            file.write(
+                f"03/{1 + number * 28 // count:02}/2026,{clock}Shop number {mixed % CUSTOMERS},"
+                f'R{mixed:010},"${mixed % 300_000 / 100:,.2f}"\n'
+            )
+    return path
+
+
+def import_new(blockdb: Path, folder: Path, arguments: Command, count: int) -> Run:
+    """Imports into a new database, without showing the notes."""
+    shutil.rmtree(folder / "blockdb", ignore_errors=True)
+    program: Command = [blockdb, "--db", folder / "blockdb", "--output", "json"]
+    result = run([*program, "import", "c", *arguments], is_quiet=True)
+    check(str(blockdb), json.loads(result.output)["inserted"], count)
+    return result
+
+
+def compare_builds(old: Path, new: Path, folder: Path, count: int, rounds: int) -> None:
+    """Prints time and memory of two builds. A ratio above 1 means that the new one is slower."""
+    paths = write_files(folder, count, False)
+    inputs: dict[str, Command] = {
+        "JSON lines with keys": [paths["lines"], "--key-field", "id"],
+        "JSON lines": [paths["lines"]],
+        "CSV with keys": [paths["csv"], "--key-field", "id"],
+        "statement": [write_statement(folder / "days.csv", count)],
+        "statement with times": [write_statement(folder / "times.csv", count, has_clock=True)],
+    }
+    print(f"{count:,} records, medians of {rounds} rounds\n")
+    print("| input | old, s | new, s | ratio | old, MB | new, MB |\n|---|--:|--:|--:|--:|--:|")
+    for name, arguments in inputs.items():
+        runs: list[list[Run]] = [[], []]
+        for number in range(rounds):
+            for side in (1, 0) if number % 2 else (0, 1):
+                runs[side].append(import_new((old, new)[side], folder, arguments, count))
+        before, after = (statistics.median(it.seconds for it in own) for own in runs)
+        memory = " | ".join(f"{max(it.memory for it in own) / 10**6:.0f}" for own in runs)
+        print(f"| {name} | {before:.2f} | {after:.2f} | {after / before:.2f} | {memory} |")
+    large = write_statement(folder / "days.csv", 10 * count)
+    first, second = (import_new(it, folder, [large], 10 * count) for it in (old, new))
+    print(
+        f"| statement, ten times the size | {first.seconds:.2f} | {second.seconds:.2f} "
+        f"| {second.seconds / first.seconds:.2f} "
+        f"| {first.memory / 10**6:.0f} | {second.memory / 10**6:.0f} |"
+    )
+
+
 def watch_memory(blockdb: Path, folder: Path, gigabytes: float) -> None:
     """Imports an array of this length from a pipe, while it is generated."""
     texts = [
@@ -299,6 +356,7 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--blockdb", type=Path, default=ROOT / "target/release/blockdb")
+    parser.add_argument("--against", type=Path, help="compare with this build, not with DuckDB")
     parser.add_argument("--records", type=int, default=1_000_000)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--scattered", action="store_true", help="use keys in no order")
@@ -308,7 +366,10 @@ def main() -> None:
     blockdb = arguments.blockdb.resolve()
     with tempfile.TemporaryDirectory(dir=arguments.folder) as name:
         folder = Path(name)
-        if arguments.pipe_gigabytes is None:
+        if arguments.against is not None:
+            old = arguments.against.resolve()
+            compare_builds(old, blockdb, folder, arguments.records, arguments.rounds)
+        elif arguments.pipe_gigabytes is None:
             compare(blockdb, folder, arguments.records, arguments.rounds, arguments.scattered)
         else:
             watch_memory(blockdb, folder, arguments.pipe_gigabytes)
