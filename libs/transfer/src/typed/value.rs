@@ -11,6 +11,17 @@ use crate::input::{Decimal, number};
 
 /// The filter for `word` after a field and an operator of filters.
 pub(super) fn condition(field: &str, operator: &str, word: &str) -> Result<Object> {
+    // Notes about types advise operands such as {"$decimal":"12.5"}.
+    if ["{\"$decimal\":", "{\"$timestamp\":"].iter().any(|it| word.starts_with(it)) {
+        let operand =
+            Document::from_json(&format!("{{\"v\":{word}}}"))?.get("v")?.unwrap_or_default();
+        let operator = match operator {
+            WORDS | "$in" => "$eq",
+            "$nin" => "$ne",
+            other => other,
+        };
+        return Ok(one(field, one(operator, operand)));
+    }
     let (text, scalar, target) = (word.trim_matches(QUOTES), scalar(word), Target::parse(field)?);
     let operands: Vec<Value> = match target {
         Target::Time => vec![Timestamp::parse(text)?.into()],
