@@ -101,6 +101,8 @@ fn a_collection_with_records_keeps_its_types_and_its_time() {
     shell.ok(r#"blockdb create c && blockdb insert c '{"Amount":"$1.00"}' && blockdb import c march.csv"#);
     assert_eq!(documents(&shell, "c")[1]["Amount"], "-$4.50");
     assert_eq!(shell.ok("blockdb count c --since 1d"), "4\n");
+    shell.ok("blockdb configure c time_field=Date");
+    assert!(shell.ok("blockdb find c --format csv").starts_with("\u{FEFF}$key,"));
 }
 
 #[test]
@@ -145,7 +147,7 @@ fn amounts_are_found_and_exported_as_they_were_written() {
 }
 
 #[test]
-fn queries_read_a_point_as_the_files_do_and_a_renamed_amount_is_reported() {
+fn queries_read_a_point_as_the_files_do_and_a_renamed_amount_is_a_question() {
     let shell = Shell::new();
     shell.write("a.csv", "Text;Betrag\na;1.200\nb;120,50\n");
     shell.ok("blockdb import c a.csv");
@@ -153,7 +155,91 @@ fn queries_read_a_point_as_the_files_do_and_a_renamed_amount_is_reported() {
         assert_eq!(shell.ok(&format!("blockdb count c --query '{query}'")), "1\n", "{query}");
     }
     shell.write("b.csv", "Text;Umsatz\na;1,50\n");
-    assert!(shell.run("blockdb import c b.csv").stderr.contains("\"Betrag\" is missing"));
+    choose(&shell, "c b.csv", 0);
+    shell.write("c.csv", "Text;Umsatz\nc;0,25\n");
+    shell.ok("blockdb import c c.csv");
+    assert_eq!(shell.json("aggregate c --sum Betrag", 0)[0]["sum"]["Betrag"], 1322.25);
+}
+
+#[test]
+fn only_the_payments_of_a_statement_become_records() {
+    let shell = Shell::served();
+    let files = [
+        "User,Date,Amount,Beginning Balance,Ending Balance\nada,,,$1.00,\n,2026-03-14,+ $5.00,,\n,2026-03-15,- $1.50,,\n,,,,$4.50\n",
+        "Date,Text,Amount,Note,Code\n4049XXXX\n2026-03-14,a,5.00\n2026-03-15,b,-1.50,x\n",
+        "Date;Amount;Text\n14 mars 2026;5,00 C;a;more\n15 mars 2026;1,50 D;b;more;most\n",
+        "Date,Text,Amount\n2026-03-14,a,Rs. 5.00\n,goes on\n2026-03-15,\"Inn \"Sun\"\",-1.50\n",
+        "Date,Text,Amount\n2026-03-14,a,5.00\n2026-03-15,b,-1.50\n\nFund,Units,Value\nx,1,2.00\ny,3,4.00\n",
+        "Date,Text,Amount\n03/14/2026 as of 03/12/2026,a,5.00\n3/15/2026 9:30,b,-1.50\n",
+        r#"{"account":7,"data":{"transactions":[{"date":"2026-03-14","Amount":"$1,005.00"},{"date":"2026-03-15","Amount":"-$1,001.50"}]}}"#,
+    ];
+    for (number, text) in files.into_iter().enumerate() {
+        shell.write("file.csv", text);
+        shell.ok(&format!("blockdb import c{number} file.csv"));
+        let found = shell.ok(&format!("blockdb aggregate c{number} --per month --sum Amount"));
+        assert_eq!(found, "time,count,sum.Amount\n2026-03,2,3.5\n", "{text}");
+    }
+    let texts: Vec<Value> = documents(&shell, "c3").iter().map(|it| it["Text"].clone()).collect();
+    assert_eq!(texts, ["a goes on", "Inn \"Sun\""]);
+}
+
+#[test]
+fn one_of_several_tables_is_chosen_and_found_again() {
+    let shell = Shell::new();
+    let tables = "Date,Text,Amount\n2026-03-14,a,5.00\n\nDate,Fund,Units\n2026-03-15,x,2\n";
+    shell.write("a.csv", tables);
+    shell.write("b.csv", format!("April\n{tables}"));
+    choose(&shell, "c a.csv", 0);
+    shell.ok("blockdb import c b.csv");
+    assert_eq!(
+        documents(&shell, "c"),
+        vec![json!({ "Date": "2026-03-14", "Text": "a", "Amount": 5.0 }); 2]
+    );
+}
+
+#[test]
+fn a_day_and_its_time_of_day_are_joined_in_all_rows_and_revisions() {
+    let shell = Shell::new();
+    let header = "id,Date,Time,TimeZone,Text\n";
+    // The rows after the first megabyte are encoded after the decision.
+    let rows = (0..4000).map(|id| format!("{id},01/31/2026,11:30 PM,PST,{}\n", "x".repeat(300)));
+    shell.write("a.csv", header.to_owned() + &String::from_iter(rows));
+    shell.write("b.csv", format!("{header}0,02/03/2026,09:00,PST,x\n"));
+    shell.ok("blockdb import c a.csv --key-field id");
+    assert_eq!(shell.ok(r#"blockdb count c '{"_event_time":"2026-02-01T07:30:00Z"}'"#), "4000\n");
+    shell.ok("blockdb configure c revisions=true && blockdb import c b.csv --on-existing revise");
+    assert_eq!(
+        shell.ok("blockdb aggregate c --per month"),
+        "time,count\n2026-01,3999\n2026-02,1\n"
+    );
+}
+
+#[test]
+fn a_new_column_neither_doubles_an_overlap_nor_merges_equal_payments() {
+    let shell = Shell::new();
+    shell.write("march.csv", MARCH);
+    shell.write("b.csv", "Date,Text,Amount,Kind\n03/26/2026,Books,-$20.00,x\n04/25/2026,Bus,-$3.00,y\n04/25/2026,Bus,-$3.00,y\n");
+    shell.ok("blockdb import c march.csv && blockdb import c b.csv --on-existing skip");
+    assert_eq!(shell.ok("blockdb aggregate c --per month"), "time,count\n2026-03,3\n2026-04,2\n");
+}
+
+#[test]
+fn a_wrong_answer_about_day_and_month_is_corrected_without_a_second_record() {
+    let shell = Shell::new();
+    shell.write("a.csv", "Date,Amount\n03/04/2026,1.50\n");
+    choose(&shell, "c a.csv", 0);
+    let refused = shell.run("blockdb import c a.csv --time-format %m/%d/%Y");
+    shell.ok(refused.stderr.split_once("instead: ").unwrap().1.split([';', '\n']).next().unwrap());
+    assert_eq!(shell.ok("blockdb aggregate c --per month"), "time,count\n2026-03,1\n");
+}
+
+#[test]
+fn an_advised_operand_works_in_a_typed_query_and_an_empty_text_is_missing() {
+    let shell = Shell::new();
+    shell.write("log", r#"{"took":"12.50"}{"took":""}"#);
+    shell.ok("blockdb import c log");
+    assert_eq!(shell.ok(r#"blockdb count c --query 'took={"$decimal":"12.5"}'"#), "1\n");
+    assert!(shell.ok("blockdb aggregate c --avg took").contains("\n2,12.5"));
 }
 
 #[cfg(target_os = "linux")]

@@ -19,7 +19,7 @@ const MONTHS: [&str; 12] = [
 const FILLERS: &str = "t at um à de of st nd rd th г kl uhr mo di mi do fr sa so mon tue tues wed thu thur thurs fri sat sun \
     monday tuesday wednesday thursday friday saturday sunday";
 /// Parts of the names of dates.
-const DATES: &str = "date datum dátum data dato fecha buchung valuta tarih tanggal päivä dag day posted дата ημερομηνία תאריך \
+const DATES: &str = "date datum dátum data dato fecha buchung bucht booked created valuta tarih tanggal päivä dag day posted дата ημερομηνία תאריך \
     ngày วันที่ 日 일자 일시 거래일 날짜";
 /// Parts of the names of times of day.
 const CLOCKS: &str =

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use blockdb::{Code, Error, Result, Value};
+use blockdb::{Code, Error, InsertMany, Result, Value};
 use jiff::civil::Date;
 
 use super::time::Beginning;
@@ -13,8 +13,9 @@ use crate::spreadsheet::text;
 
 /// The days that a monthly statement spans at most.
 const STATEMENT_DAYS: i64 = 45;
-/// So many days are hardly sorted by chance.
+/// So many sorted days are a sign if they are also close together, and so many in any case.
 const SORTED_DAYS_MIN: usize = 5;
+const SORTED_DAYS_SURE: usize = 8;
 /// Currencies of countries that write the day first.
 const DAY_FIRST: [&str; 7] = ["£", "GBP", "₹", "INR", "Rs", "AUD", "NZD"];
 
@@ -73,7 +74,7 @@ impl Days {
             && self.rises != self.falls
             && other.rises
             && other.falls
-            && self.span() < other.span()
+            && (self.span() < other.span() || self.all.len() >= SORTED_DAYS_SURE)
     }
 }
 
@@ -125,6 +126,12 @@ impl Request {
         if !in_fields.is_empty() {
             return Ok(in_fields.first().copied().filter(|_| in_fields.len() == 1));
         }
+        // All dates of a single table were seen already, so a long one is not read again if its country decides.
+        let by_country = shown_by_country(input);
+        let is_long = input.items.len() >= InsertMany::default().batch;
+        if by_country.is_some() && is_long && input.glance.is_none_or(|it| it.paths.len() == 1) {
+            return Ok(by_country);
+        }
         let mut by_day = Days::default();
         let mut by_month = Days::default();
         for item in input
@@ -145,7 +152,7 @@ impl Request {
         let fits_day = by_day.are_of_statement() || by_day.are_neater_than(&by_month);
         let fits_month = by_month.are_of_statement() || by_month.are_neater_than(&by_day);
         let by_days = (fits_day != fits_month).then_some(fits_day);
-        Ok(match (by_days, shown_by_country(input)) {
+        Ok(match (by_days, by_country) {
             (Some(one), Some(other)) if one != other => None,
             (one, other) => one.or(other),
         })

@@ -175,3 +175,15 @@ fn a_key_of_several_fields_is_remembered_and_differs_between_collections() {
     assert_eq!(one.len(), 2);
     assert!(one.iter().all(|own| other.iter().all(|it| it.key[8..] != own.key[8..])));
 }
+
+#[test]
+fn a_new_overlapping_file_does_not_bring_an_erased_row_back() {
+    let bank = Bank::new();
+    bank.import("a,1\nb,2\nc,3\nd,4\n", &Default::default()).unwrap();
+    bank.erase("b");
+    bank.erase("d");
+    let options = ImportOptions { on_error: OnError::Skip, ..skipping() };
+    let report = bank.import("a,1\nb,2\nc,3\nd,4\ne,5\n", &options).unwrap();
+    assert_eq!((report.unchanged, report.rejected), (3, 1));
+    assert_eq!(bank.texts(), ["a", "c", "e"]);
+}

@@ -335,7 +335,17 @@ impl Documents {
                     if !is_here || !has_pairs {
                         return Err(self.at_line(number, &mistake.error()));
                     }
-                    (text.len().min(length + 1), Some(Err(mistake.error())))
+                    // A state file has the hashes of the rows that earlier builds could read.
+                    let options = &self.table_options;
+                    let may_repair =
+                        options.interprets() && options.whole.is_some() && options.tables.is_none();
+                    let repaired =
+                        dialect.with_doubled_quotes(&text[..length]).filter(|_| may_repair);
+                    let item = match repaired.map(|row| table.document(number, &row)) {
+                        Some(Ok(Found::Document(document))) => read(document),
+                        _ => Err(mistake.error()),
+                    };
+                    (text.len().min(length + 1), Some(item))
                 }
             };
             let lines = dialect.lines(&text[..next]);

@@ -6,11 +6,11 @@ use memchr::{memchr, memmem};
 use super::copy::Statement;
 use super::header::{self, has_spaces};
 use super::options::{Format, TableOptions};
-use super::rows::{Dialect, NULL, Notation, Sample, Splitter};
+use super::rows::{Dialect, NULL, Notation, Row, Sample, Splitter};
 use super::types::{is_missing, shown};
 use super::values::{is_like_log, is_value};
 use super::{preamble, sections};
-use crate::advice::{COLUMNS, HEADER};
+use crate::advice::{AS_IS, COLUMNS, HEADER};
 use crate::doubt::{Choice, Setting};
 use crate::input::logs;
 use crate::spreadsheet::restore;
@@ -281,6 +281,18 @@ fn check_header(sample: Sample<'_>, dialect: Dialect, options: &TableOptions) ->
 /// Refuses to store whole lines as one column if most of them have another separator.
 fn check_single_column(sample: Sample<'_>, dialect: Dialect, options: &TableOptions) -> Result<()> {
     let rows: Vec<_> = sample.rows(dialect).take(header::ROWS_COMPARED).collect();
+    let is_wrapped = |row: &Row<'_>| {
+        row.text.starts_with(b"\"") && memchr::memchr_iter(dialect.separator, row.text).count() > 1
+    };
+    if options.interprets()
+        && options.whole.is_some()
+        && rows.len() > 1
+        && rows.iter().all(is_wrapped)
+    {
+        return Err(Error::invalid(format!(
+            r#"each line is one quoted field; to store it so, add {AS_IS}, or else remove these quotes: sed -E 's/^"|"[[:space:]]*$//g; s/""/"/g' FILE > NEW_FILE"#
+        )));
+    }
     let is_common = |byte: &u8| {
         *byte != dialect.separator
             && rows.iter().filter(|row| row.text.contains(byte)).count() * 2 > rows.len()

@@ -201,7 +201,13 @@ impl Amount<'_> {
     /// The number, if its decimals begin with `decimal`.
     pub fn read(&self, decimal: Decimal) -> Option<Formatted> {
         let text = &*self.number;
-        if !text.as_bytes().last()?.is_ascii_digit()
+        if !text
+            .strip_suffix(decimal.mark())
+            .filter(|_| text.starts_with('-'))
+            .unwrap_or(text)
+            .as_bytes()
+            .last()?
+            .is_ascii_digit()
             || text.bytes().any(|it| it.is_ascii_alphabetic())
         {
             return None;

@@ -75,10 +75,11 @@ fn dated_header(rows: &[TextRow]) -> Option<usize> {
         .filter(|at| is_record(&rows[*at]))
         .nth(2 * RECORDS_ABOVE_MAX)
         .unwrap_or(rows.len());
-    (0..end)
+    let widest = (0..end)
         .rev()
         .filter(|at| is_dated_header(&rows[*at], &rows[at + 1..]))
-        .max_by_key(|at| rows[*at].filled())
+        .max_by_key(|at| rows[*at].filled())?;
+    rows.iter().position(|row| row.cells == rows[widest].cells)
 }
 
 /// The place of the header: the row with most names and no value, if rows with values follow, and those above are different.

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 
 use super::number;
 use super::rows::{Dialect, Sample, Splitter, TextRow};
+use super::summary::begins_like_summary;
 use super::values::{begins_with_date, is_value};
 
 /// The numbers of fields that a row can have, in a table with these `columns` whose header has `width` fields.
@@ -100,6 +101,7 @@ pub fn continuations(
         if let (&[place], Some(payment)) = (&filled[..], payment)
             && place != date
             && is_text(place)
+            && !begins_like_summary(&own[place])
             && cells(payment.text).get(date).is_some_and(|it| begins_with_date(it))
         {
             found.entry(payment.line).or_default().push(Continuation {

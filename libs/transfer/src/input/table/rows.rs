@@ -142,7 +142,26 @@ impl Dialect {
 
     /// Whether a byte can follow a closing quote. Some banks write a tab there, so that spreadsheets keep the digits.
     fn is_blank(self, byte: u8) -> bool {
-        byte == b'\t' && byte != self.separator
+        matches!(byte, b'\t' | b' ') && byte != self.separator
+    }
+
+    /// Doubles the quotes inside of the quoted fields of a line, which some banks forget. Returns `None` if a field is not closed.
+    pub fn with_doubled_quotes(self, line: &[u8]) -> Option<Vec<u8>> {
+        let line = line.trim_ascii_end();
+        let mut doubled = Vec::with_capacity(line.len());
+        let mut is_quoted = false;
+        for (at, byte) in line.iter().enumerate() {
+            doubled.push(*byte);
+            match byte {
+                b'"' if !is_quoted => is_quoted = at == 0 || line[at - 1] == self.separator,
+                b'"' if line.get(at + 1).is_none_or(|it| *it == self.separator) => {
+                    is_quoted = false
+                }
+                b'"' => doubled.push(b'"'),
+                _ => {}
+            }
+        }
+        (!is_quoted).then_some(doubled)
     }
 
     /// Number of line ends in `text`.

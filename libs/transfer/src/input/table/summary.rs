@@ -49,6 +49,12 @@ fn is_label(label: &str, lists: &[&str]) -> bool {
         && words(label).all(|it| is_in(lists, &it) || is_in(&[QUALIFIERS], &it))
 }
 
+/// Whether a text begins like `Closing balance on 31 March` or `Final amount`.
+pub fn begins_like_summary(text: &str) -> bool {
+    let beginning: Vec<String> = words(text).take(2).collect();
+    is_label(&beginning.join(" "), &[TOTALS, BALANCES, "amount"])
+}
+
 fn filled(cells: &[String]) -> Vec<&str> {
     cells.iter().map(String::as_str).filter(|it| !it.is_empty() && !is_placeholder(it)).collect()
 }
@@ -212,6 +218,9 @@ fn is_remark(cells: &[String], place: usize, columns: usize, is_apart: bool) -> 
         return false;
     }
     if is_label(first, &lists) || words(date).any(|it| is_in(&lists, &it)) {
+        return true;
+    }
+    if date.is_empty() && begins_like_summary(first) {
         return true;
     }
     let is_prose = first.split(' ').count() > 2;

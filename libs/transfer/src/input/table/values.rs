@@ -66,8 +66,13 @@ fn is_one_of(names: &[&str], word: &str) -> bool {
 
 /// Whether the text begins with day, month and year in any order, such as `3/4/26`, `2026-03-04T09:30` or `4 Mar 2026`.
 pub fn begins_with_date(text: &str) -> bool {
-    text.contains(|it: char| it.is_ascii_digit())
-        && (begins_with_english_date(text) || loose::is_date(text))
+    // Most ids, amounts and texts have too few numbers.
+    let mut numbers = text.as_bytes().split(|it| !it.is_ascii_digit()).filter(|it| !it.is_empty());
+    let Some(first) = numbers.next() else { return false };
+    let has_parts = first.len() >= "20260304".len()
+        || (numbers.next().is_some()
+            && (numbers.next().is_some() || text.contains(char::is_alphabetic)));
+    has_parts && (begins_with_english_date(text) || loose::is_date(text))
 }
 
 fn begins_with_english_date(text: &str) -> bool {
