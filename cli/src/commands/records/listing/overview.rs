@@ -19,6 +19,8 @@ const FIELDS_MAX: usize = 100;
 const CUT_CHARS: usize = 20;
 /// So many columns get their room before the amounts.
 const LEADING_COLUMNS: usize = 3;
+/// These fields get their room as early as amounts. A field with only one value gets it last.
+const MAIN_TEXTS: [&str; 4] = ["msg", "message", "description", "payee"];
 const GAP_CHARS: usize = 2;
 /// Generated keys and hashes are at least this long.
 const GENERATED_KEY_CHARS: usize = 36;
@@ -151,7 +153,20 @@ fn fit(columns: &mut Vec<Column>, width: usize) -> Vec<Column> {
         |cell: &String| cell.rsplit_once('.').is_some_and(|(_, cents)| cents.len() == 2);
     let is_amount = |it: &Column| it.has_numbers && it.cells.iter().any(has_cents);
     let mut places: Vec<usize> = (0..columns.len()).collect();
-    places.sort_by_cached_key(|place| *place >= LEADING_COLUMNS && !is_amount(&columns[*place]));
+    places.sort_by_cached_key(|place| {
+        let column = &columns[*place];
+        let is_main = *place == 0
+            || is_amount(column)
+            || MAIN_TEXTS.iter().any(|it| column.heading.eq_ignore_ascii_case(it));
+        let is_constant =
+            column.cells.len() > 1 && column.cells.iter().all(|it| *it == column.cells[0]);
+        match () {
+            () if is_main || (*place < LEADING_COLUMNS && !is_constant) => 0,
+            () if is_constant && *place >= LEADING_COLUMNS => 2,
+            () if column.full >= GENERATED_KEY_CHARS && column.heading == "key" => 3,
+            () => 1,
+        }
+    });
     for place in places {
         let column = &mut columns[place];
         column.is_shown = place == 0 || column.width + GAP_CHARS <= room;
