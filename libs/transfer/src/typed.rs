@@ -44,6 +44,10 @@ pub trait Names {
     fn has_field(&self, path: &str) -> Result<bool>;
     /// The fields in which the newest records have numbers.
     fn number_fields(&self) -> Result<Vec<String>>;
+    /// The columns of the imported files.
+    fn columns(&self) -> Result<Vec<String>> {
+        Ok(Vec::new())
+    }
     /// Whether the imported files have decimal commas.
     fn has_decimal_comma(&self) -> Result<bool> {
         Ok(false)
@@ -272,10 +276,19 @@ impl<'t> Parser<'t> {
         word.to_owned()
     }
 
+    /// The length of the next word before an operator, or that of a column with spaces in its name.
+    fn name_length(&self) -> Result<usize> {
+        let word = self.length(|rest| operator_at(rest).is_some());
+        let before =
+            self.rest.split_once([':', '=', '!', '<', '>']).unwrap_or_default().0.trim_end();
+        let is_column = before.len() > word && self.names.columns()?.iter().any(|it| it == before);
+        Ok(if is_column { before.len() } else { word })
+    }
+
     fn term(&mut self) -> Result<Object> {
         self.terms += 1;
         check_limit("the number of terms of a query", self.terms, TERMS_MAX)?;
-        let (name, after) = self.rest.split_at(self.length(|rest| operator_at(rest).is_some()));
+        let (name, after) = self.rest.split_at(self.name_length()?);
         let (field, is_spaced) =
             (name.trim_matches(QUOTES), after.starts_with(char::is_whitespace));
         // In `user ::1`, the colon belongs to the next word.

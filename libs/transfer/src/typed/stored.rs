@@ -24,6 +24,10 @@ impl Names for Collection {
         Ok(fields.filter(|it| it.types.contains_key("number")).map(|it| it.path).collect())
     }
 
+    fn columns(&self) -> Result<Vec<String>> {
+        Ok(StoredProfile::read(self)?.profile.order)
+    }
+
     fn has_decimal_comma(&self) -> Result<bool> {
         Ok(StoredProfile::read(self)?.profile.reading.decimal == Some(Decimal::Comma))
     }
