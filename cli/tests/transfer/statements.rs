@@ -171,6 +171,8 @@ fn only_the_payments_of_a_statement_become_records() {
         "Date,Text,Amount\n2026-03-14,a,Rs. 5.00\n,goes on\n2026-03-15,\"Inn \"Sun\"\",-1.50\n",
         "Date,Text,Amount\n2026-03-14,a,5.00\n2026-03-15,b,-1.50\n\nFund,Units,Value\nx,1,2.00\ny,3,4.00\n",
         "Date,Text,Amount\n03/14/2026 as of 03/12/2026,a,5.00\n3/15/2026 9:30,b,-1.50\n",
+        "Date,Text,Amount\n2026-03-01,Opening balance,1.00\n2026-03-14,a,5.00\n2026-03-15,b,-1.50\n2026-03-31,Closing balance,4.50\n",
+        "Date,Text,Amount\n2026-03-14,a,\"5.00\" \n2026-03-15,b,-1.50\n\n\"Date downloaded\" 04/06/2026, 6:29 PM\n",
         r#"{"account":7,"data":{"transactions":[{"date":"2026-03-14","Amount":"$1,005.00"},{"date":"2026-03-15","Amount":"-$1,001.50"}]}}"#,
     ];
     for (number, text) in files.into_iter().enumerate() {
@@ -240,6 +242,21 @@ fn an_advised_operand_works_in_a_typed_query_and_an_empty_text_is_missing() {
     shell.ok("blockdb import c log");
     assert_eq!(shell.ok(r#"blockdb count c --query 'took={"$decimal":"12.5"}'"#), "1\n");
     assert!(shell.ok("blockdb aggregate c --avg took").contains("\n2,12.5"));
+}
+
+#[test]
+fn renumbered_rows_an_empty_month_and_a_new_format_keep_the_sum_right() {
+    let shell = Shell::new();
+    let header = "Account,Giro\nUntil,2026-03-31\n#,Date,Text,Amount (EUR)\n";
+    shell.write("a.csv", format!("{header}1,2026-03-14,a,1.50\n"));
+    shell.write("b.csv", format!("{header}1,2026-03-15,b,2.00\n2,2026-03-14,a,1.50\n"));
+    shell.write("c.csv", header);
+    shell.ok("blockdb import c a.csv && blockdb import c b.csv --on-existing skip && blockdb import c c.csv");
+    shell.write("d.csv", "Booking date,Payee,Amount\n2026-03-20,c,4.00\n");
+    choose(&shell, "c d.csv --on-existing reject", 0);
+    let sums = shell.ok("blockdb aggregate c --per month --sum 'Amount (EUR)'");
+    assert!(sums.ends_with("(EUR)\n2026-03,3,7.5\n"), "{sums}");
+    assert_eq!(shell.ok("blockdb count c --query 'Amount (EUR)>3'"), "1\n");
 }
 
 #[cfg(target_os = "linux")]

@@ -13,7 +13,7 @@ pub use self::batch::{Batch, Item, Mark};
 pub use self::dates::DateRewrite;
 use super::batches::Open;
 use super::exports::Kind;
-use super::identity::{ContentKeys, Hasher, common_columns};
+use super::identity::{ContentKeys, Hasher, compared_columns};
 use super::keys::KeyField;
 use super::rejected::{InputLine, Rejection};
 use super::row::{Row, Sheet};
@@ -132,7 +132,9 @@ impl Reading {
 
     /// Notes that the input is a table. The names of its columns do not make it an export of another program.
     pub fn begin_table(&mut self, has_keys: bool, columns: &[String]) -> Result<()> {
-        self.compared = common_columns(&self.parse.compared, columns).cloned();
+        // The columns of a dump are not known yet, and names with dots can become objects.
+        let is_flat = !columns.is_empty() && !has_keys && !self.parse.expands_dots;
+        self.compared = is_flat.then(|| compared_columns(&self.parse.compared, columns));
         if has_keys && self.keys.name() == Some("$key") {
             return Err(Error::invalid(format!(
                 "the rows get the keys in the column $key anyway; leave {KEY_FIELD} out"

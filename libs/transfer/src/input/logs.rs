@@ -38,6 +38,7 @@ pub fn refused(kind: &str) -> Error {
 fn has_prefixed_json(line: &str) -> bool {
     line.find(" {\"").is_some_and(|at| {
         !line[..at].contains(['"', '{'])
+            && !values::has_time_of_day(&line[..at])
             && serde_json::from_str::<serde::de::IgnoredAny>(&line[at..]).is_ok()
     })
 }

@@ -30,7 +30,7 @@ pub use code_page::{ESCAPED_NOTE, escape_invalid};
 pub use encoding::Encoding;
 pub use reader::{Documents, Place, ReadAhead};
 pub use remembered::{NamedLayout, Remembered};
-pub use table::values::begins_with_date;
+pub use table::values::{begins_with_date, names_payments};
 pub use table::{
     Cells, Column, Decimal, EarlierTables, Format, StoredTypes, Structure, TableOptions, Type,
     Types, WholeFile, check_separator, is_placeholder, number, parse_separator, parse_type,

@@ -175,6 +175,11 @@ impl Table {
         self.structure.dialect
     }
 
+    /// Whether a line is a remark below the table.
+    pub fn is_footer(&self, line: &[u8]) -> bool {
+        self.structure.summaries.is_footer(line)
+    }
+
     /// Reports that the row in `line` is left out.
     pub fn note_summary(&mut self, line: u64) {
         self.summaries += 1;

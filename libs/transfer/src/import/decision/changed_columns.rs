@@ -1,9 +1,12 @@
 //! Notices that a bank has added, removed or renamed a column since the earlier files of a collection.
 
+use std::collections::BTreeMap;
+
 use blockdb::{Error, Result};
 
-use crate::advice::{COLUMNS, HEADER, ON_EXISTING};
+use crate::advice::{COLUMNS, EXPAND_DOTS, HEADER, ON_EXISTING};
 use crate::doubt::{Choice, Setting};
+use crate::event_time::words::names_date;
 use crate::import::identity::common_columns;
 use crate::import::run::Request;
 use crate::input::{Structure, Type, number};
@@ -27,7 +30,7 @@ impl Request {
 
     /// Returns a doubt if amounts or times seem to have a new name, because sums and periods would lack these rows.
     pub(super) fn check_renamed(&self, table: &Structure, time_field: Option<&str>) -> Result<()> {
-        let Profile { order, decimals, reading, .. } = &self.stored.profile;
+        let Profile { is_original, order, decimals, reading, .. } = &self.stored.profile;
         let columns = table.names();
         let new = absent(&columns, order);
         let is_amount = |name: &str| {
@@ -39,16 +42,30 @@ impl Request {
             && self.options.columns.is_empty()
             && self.options.time_field.is_none()
             && !self.options.as_is;
-        if let Some(line) = table.header.filter(|_| may_ask)
-            && old.len() == new.len()
-            && old.iter().any(|it| is_amount(it) || Some(*it) == time_field)
-        {
+        let lost_time = time_field.filter(|field| {
+            *is_original
+                && order.iter().any(|it| it == field)
+                && !columns.iter().any(|it| it == field)
+        });
+        let mut renamed = BTreeMap::new();
+        if old.len() == new.len() && old.iter().any(|it| is_amount(it) || Some(*it) == time_field) {
+            renamed.extend(new.iter().copied().zip(old));
+        } else if let Some((date, field)) = new.iter().find(|it| names_date(it)).zip(lost_time) {
+            // The bank has a new format.
+            let money = |name: &&str| number::names_money(name) && name != date;
+            renamed.insert(*date, field);
+            renamed.extend(
+                new.iter()
+                    .copied()
+                    .find(money)
+                    .zip(absent(order, &columns).into_iter().find(money)),
+            );
+        }
+        if let Some(line) = table.header.filter(|_| may_ask && !renamed.is_empty()) {
             let own: Vec<&str> =
                 table.columns.iter().map(|it| it.name.as_deref().unwrap_or_default()).collect();
-            let earlier: Vec<&str> = own
-                .iter()
-                .map(|name| new.iter().position(|it| it == name).map_or(*name, |at| old[at]))
-                .collect();
+            let earlier: Vec<&str> =
+                own.iter().map(|name| *renamed.get(name).unwrap_or(name)).collect();
             let choice = |meaning: &str, names: &[&str]| {
                 let mut settings =
                     Vec::from_iter(self.options.header.is_none().then_some(Setting::Header(line)));
@@ -59,8 +76,8 @@ impl Request {
             if !own.iter().chain(&earlier).any(|it| it.contains(',')) {
                 let cause = format!(
                     "the table has {} instead of {}",
-                    listed(new.into_iter()),
-                    listed(old.into_iter())
+                    listed(renamed.keys().copied()),
+                    listed(renamed.values().copied())
                 );
                 return Err(self.tables.doubts.raise(
                     cause,
@@ -82,6 +99,11 @@ impl Request {
     /// Refuses to compare whole rows that lack a column, because none of them would be found.
     pub(super) fn check_comparable(&self, columns: &[String]) -> Result<()> {
         if let Some(common) = common_columns(&self.stored.profile.compared, columns) {
+            if common.len() < columns.len() && self.options.expand_dots {
+                return Err(Error::invalid(format!(
+                    "rows with a new column cannot be compared with {EXPAND_DOTS}; remove the column from the file"
+                )));
+            }
             if common.len() < columns.len() {
                 self.messages.note(&format!(
                     "rows are compared without {}, which earlier files lack",

@@ -4,6 +4,7 @@ use blockdb::Result;
 use blockdb::hosting::collections::EventTime;
 
 use super::time::Beginning;
+use crate::advice::configure;
 use crate::doubt::{Choice, Setting};
 use crate::event_time::loose::{self, Order};
 use crate::event_time::{self, DerivedTime, Notation};
@@ -61,6 +62,13 @@ impl Request {
         if !guess.is_loose && count(&EventTime::new(field, Some(&formats[0]), None)?) <= count(time)
         {
             return Ok(());
+        }
+        if let Some(own) = own
+            && formats[0] == own.replace("%d", "%D").replace("%m", "%d").replace("%D", "%m")
+            && formats[0] != *own
+        {
+            let call = configure(&self.name, &[("time_format", formats[0].as_str().into())]);
+            self.messages.note(&format!("if the earlier files were misread, correct them first, and then add no option: {call}"));
         }
         let choices = formats.into_iter().map(|it| {
             Choice::new(format!("read them as {it}, and rewrite them"), [Setting::TimeFormat(it)])

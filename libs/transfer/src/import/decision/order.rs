@@ -91,7 +91,15 @@ pub fn may_begin_with_year(values: &[Value]) -> bool {
 }
 
 /// Whether the currency or the zone in a table shows a country that writes the day first.
-fn shown_by_country(input: &Beginning<'_>) -> Option<bool> {
+fn shown_by_country(input: &Beginning<'_>, dates: &[Value]) -> Option<bool> {
+    // A program with American settings writes 4/2/19, whatever the currency is.
+    if dates
+        .iter()
+        .filter_map(Value::as_str)
+        .any(|it| matches!(it.as_bytes(), [_, b'/', _, b'/', _, _]))
+    {
+        return None;
+    }
     let columns = &input.table?.columns;
     if columns.iter().any(|it| it.findings.proves_decimal && it.decimal == Decimal::Comma) {
         return Some(true);
@@ -127,7 +135,7 @@ impl Request {
             return Ok(in_fields.first().copied().filter(|_| in_fields.len() == 1));
         }
         // All dates of a single table were seen already, so a long one is not read again if its country decides.
-        let by_country = shown_by_country(input);
+        let by_country = shown_by_country(input, &input.values(field)?);
         let is_long = input.items.len() >= InsertMany::default().batch;
         if by_country.is_some() && is_long && input.glance.is_none_or(|it| it.paths.len() == 1) {
             return Ok(by_country);

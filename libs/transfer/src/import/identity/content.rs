@@ -10,9 +10,14 @@ use super::Hasher;
 use super::values::{Sameness, spell};
 use crate::import::parse::{Batch, Parse};
 use crate::import::rejected::InputLine;
+use crate::input::names_payments;
 
 /// Repeated keys of several fields are looked for among so many. This only serves a note.
 const WATCHED_KEYS_MAX: usize = 100_000;
+
+/// Names of a column that numbers the rows of a file.
+const COUNTERS: &str =
+    "# row rowno rownumber lineno srno sno slno serialno item# lfdnr zeile radnummer lp 序号";
 
 /// Makes the keys for one file.
 pub struct ContentKeys {
@@ -118,4 +123,21 @@ pub fn common_columns<'e>(
     columns: &[String],
 ) -> Option<&'e Vec<String>> {
     earlier.iter().find(|names| !names.is_empty() && names.iter().all(|it| columns.contains(it)))
+}
+
+/// The columns by which the rows of a table are compared. The numbers of a statement's rows differ in each download.
+pub fn compared_columns(earlier: &[Vec<String>], columns: &[String]) -> Vec<String> {
+    let columns = common_columns(earlier, columns).map_or(columns, Vec::as_slice);
+    let is_counter = |name: &str| {
+        let letters = name.to_lowercase().replace([' ', '.', '_'], "");
+        COUNTERS.split(' ').any(|it| it == letters)
+    };
+    match columns {
+        [first, rest @ ..]
+            if is_counter(first) && rest.len() > 2 && names_payments(rest.iter()) =>
+        {
+            rest.to_vec()
+        }
+        all => all.to_vec(),
+    }
 }

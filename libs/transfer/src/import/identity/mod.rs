@@ -23,7 +23,7 @@ use super::OnExisting;
 use super::parse::Batch;
 use super::run::{Begun, Request};
 
-pub use content::{ContentKeys, common_columns};
+pub use content::{ContentKeys, common_columns, compared_columns};
 pub use journal::FileEntry;
 use journal::Journal;
 use others::OtherRecords;
@@ -107,10 +107,11 @@ impl Request {
             .decision
             .table
             .as_ref()
-            .and_then(|it| common_columns(&self.stored.profile.compared, &it.names()));
+            .filter(|_| !self.options.expand_dots)
+            .map(|it| compared_columns(&self.stored.profile.compared, &it.names()));
         let keys =
             ContentKeys::new(Hasher::new(&self.stored.secret), self.options.key_field.as_deref())
-                .within(columns.cloned());
+                .within(columns);
         let is_other =
             |key: &Result<String>| !key.as_ref().is_ok_and(|it| it.starts_with(&keys.prefix));
         let erased: BTreeSet<String> =

@@ -17,6 +17,9 @@ use crate::input::table::{RowEncoder, Sample};
 
 /// The text that is parsed at a time. This bounds the memory of the results.
 const CHUNK_BYTES_MAX: usize = 1 << 20;
+/// The first rows are encoded before the import has decided, and may have to be converted again. So few are read ahead.
+const EARLY_LINES: u64 = 3000;
+const EARLY_CHUNK_BYTES_MAX: usize = 64 << 10;
 /// The lines or rows of one task.
 const TASK_LINES: usize = 128;
 /// Parsing so much text takes several times as long as the start of a thread.
@@ -138,7 +141,12 @@ impl<T: Send> ReadAhead<T> {
 /// The beginning of the unread text. No line of it exceeds the limit for a document.
 fn chunk_of(input: &Documents) -> &[u8] {
     let text = &input.buffer[input.start..];
-    &text[..text.len().min(CHUNK_BYTES_MAX).min(input.text_bytes_max)]
+    let bytes_max = if input.table.is_some() && input.line < EARLY_LINES {
+        EARLY_CHUNK_BYTES_MAX
+    } else {
+        CHUNK_BYTES_MAX
+    };
+    &text[..text.len().min(bytes_max).min(input.text_bytes_max)]
 }
 
 /// The text of a line that looks like one whole object.

@@ -326,8 +326,12 @@ impl Documents {
                     self.fill_rows(dialect.line_end)?;
                     continue;
                 }
+                Extent::Broken(_) if table.is_footer(line_of(text, dialect.line_end)) => {
+                    table.note_summary(number);
+                    (text.len().min(line_of(text, dialect.line_end).len() + 1), None)
+                }
                 Extent::Broken(mistake) => {
-                    let length = memchr(dialect.line_end, text).unwrap_or(text.len());
+                    let length = line_of(text, dialect.line_end).len();
                     // The row ends in this line if the mistake is there, and all of its quotes are closed.
                     let is_here = dialect.extent(&text[..length], true)
                         == Extent::Broken(Mistake::TextAfterQuote);
@@ -471,6 +475,10 @@ fn has_document(text: &[u8], searched: &mut usize) -> bool {
         *searched += length + 1;
     }
     false
+}
+
+fn line_of(text: &[u8], line_end: u8) -> &[u8] {
+    &text[..memchr(line_end, text).unwrap_or(text.len())]
 }
 
 fn is_document(line: &[u8]) -> bool {

@@ -251,9 +251,16 @@ fn first_rows(sample: Sample<'_>, dialect: Dialect) -> impl Iterator<Item = (u64
     sample.cells(dialect).take(header::ROWS_COMPARED).map(|row| (row.line, row.cells))
 }
 
-/// Returns a doubt if the first row has a value, so that it could be a record.
+/// Returns a doubt if the first row has a value, so that it could be a record, or if all rows are labels.
 fn check_header(sample: Sample<'_>, dialect: Dialect, options: &TableOptions) -> Result<()> {
     let rows: Vec<_> = sample.cells(dialect).take(header::ROWS_COMPARED).collect();
+    if rows.len() > 2 && rows.iter().all(|row| row.cells[0].ends_with(':')) {
+        let cause = "the file has labels such as those above a statement, but no table".to_owned();
+        return Err(options.doubts.raise(
+            cause,
+            [Choice::new("store them as a table", [Setting::Header(rows[0].line)])],
+        ));
+    }
     let Some(first) = rows.first().filter(|it| it.filled() > 1 && !it.cells[0].starts_with('#'))
     else {
         return Ok(());

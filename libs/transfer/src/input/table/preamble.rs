@@ -3,7 +3,7 @@
 use super::header::ROWS_COMPARED;
 use super::rows::{Dialect, Sample, TextRow};
 use super::sections::{STATEMENT_BYTES_MAX, is_dated_header};
-use super::values::{begins_with_date, is_value};
+use super::values::{begins_with_date, is_value, names_payments};
 
 /// Number of rows below a header that are compared with it.
 const ROWS_BELOW: usize = 10;
@@ -25,6 +25,13 @@ pub struct Start {
     pub has_preamble: bool,
 }
 
+/// The median number of fields. There is at least one row.
+fn usual_length(rows: &[TextRow]) -> usize {
+    let mut lengths: Vec<usize> = rows.iter().map(|row| row.cells.len()).collect();
+    lengths.sort_unstable();
+    lengths[lengths.len() / 2]
+}
+
 fn has_value(row: &TextRow) -> bool {
     row.cells.iter().any(|cell| is_value(cell))
 }
@@ -42,9 +49,10 @@ pub fn find(sample: Sample<'_>, dialect: Dialect, separators: &[u8]) -> Option<S
         let length = sample.rows(dialect).take_while(|row| row.line < end_line).last()?.next;
         let rows: Vec<TextRow> =
             Sample { text: &sample.text[..length], ..sample }.cells(dialect).collect();
-        let header = dated_header(&rows).or_else(|| header(&rows));
+        let header =
+            dated_header(&rows).or_else(|| header(&rows)).or_else(|| header_without_rows(&rows));
         let at = header.or_else(|| first_record(&rows))?;
-        let columns = if header.is_some() { rows[at].filled() } else { rows[at].cells.len() };
+        let columns = if header.is_some() { rows[at].filled() } else { usual_length(&rows[at..]) };
         // A line with wrong quotes could be the header.
         let has_mistake = sample
             .rows(dialect)
@@ -59,7 +67,9 @@ pub fn find(sample: Sample<'_>, dialect: Dialect, separators: &[u8]) -> Option<S
         })
     };
     let mut found: Vec<Start> = separators.iter().filter_map(start).collect();
-    let rank = |start: &Start| (start.has_header, start.columns);
+    // A decimal comma can split a row into two parts that look like names.
+    let rank =
+        |start: &Start| (start.has_header && start.columns > 2, start.columns, start.has_header);
     found.sort_by_key(rank);
     found.pop().filter(|best| found.last().is_none_or(|second| rank(second) < rank(best)))
 }
@@ -80,6 +90,13 @@ fn dated_header(rows: &[TextRow]) -> Option<usize> {
         .filter(|at| is_dated_header(&rows[*at], &rows[at + 1..]))
         .max_by_key(|at| rows[*at].filled())?;
     rows.iter().position(|row| row.cells == rows[widest].cells)
+}
+
+/// The place of the header in the statement of a month without payments. Only narrower rows are around it.
+fn header_without_rows(rows: &[TextRow]) -> Option<usize> {
+    let at = (0..rows.len()).max_by_key(|at| rows[*at].filled())?;
+    let is_widest = rows.iter().filter(|row| row.filled() >= rows[at].filled()).count() == 1;
+    (is_widest && !has_value(&rows[at]) && names_payments(rows[at].cells.iter())).then_some(at)
 }
 
 /// The place of the header: the row with most names and no value, if rows with values follow, and those above are different.
@@ -118,7 +135,7 @@ fn header(rows: &[TextRow]) -> Option<usize> {
 
 /// The place of the first row, if it has a date and a number where the rows below have them. Only titles and labels can be above it.
 fn first_record(rows: &[TextRow]) -> Option<usize> {
-    let width = rows[rows.len().checked_sub(1)?.div_ceil(2)].cells.len();
+    let width = rows.first().map(|_| usual_length(rows))?;
     let at = rows.iter().position(|row| {
         row.filled() > 1
             && (row.cells.len() >= width

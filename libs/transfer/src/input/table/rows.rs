@@ -157,7 +157,13 @@ impl Dialect {
                 b'"' if line.get(at + 1).is_none_or(|it| *it == self.separator) => {
                     is_quoted = false
                 }
-                b'"' => doubled.push(b'"'),
+                b'"' => {
+                    // Others write a backslash before the quote.
+                    if doubled.ends_with(b"\\\"") {
+                        doubled.remove(doubled.len() - 2);
+                    }
+                    doubled.push(b'"');
+                }
                 _ => {}
             }
         }

@@ -19,7 +19,7 @@ use super::rows::{Dialect, Fields, Notation, Sample, Splitter, TextRow};
 use super::summary::Summaries;
 use super::survey::{Gathered, Shape, gather, is_day_first};
 use super::types::{Column, Type};
-use super::values::{begins_with_date, is_value};
+use super::values::{begins_with_date, is_value, names_payments};
 use crate::advice::{AS_IS, COLUMNS, HEADER, TYPES, trailing_column};
 
 /// How a table is read. The state file stores it, so that the rest of a file is read like its beginning.
@@ -298,8 +298,9 @@ fn complete_names(
     notes: &mut Vec<String>,
 ) {
     let has = |row: &TextRow, is_wanted: fn(&str) -> bool| row.cells.iter().any(|it| is_wanted(it));
-    if !first.iter().any(|row| has(row, begins_with_date))
-        || first.iter().find(|row| row.filled() > 1).is_none_or(|row| !has(row, is_value))
+    let is_dated = names_payments(names.iter().flatten())
+        || first.iter().any(|row| has(row, begins_with_date));
+    if !is_dated || first.iter().find(|row| row.filled() > 1).is_none_or(|row| !has(row, is_value))
     {
         return;
     }

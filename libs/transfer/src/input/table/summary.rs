@@ -6,10 +6,10 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::header::ROWS_COMPARED;
 use super::number::{self, Decimal};
-use super::rows::{Dialect, Fields, Row, Sample, Splitter, TextRow};
+use super::rows::{Dialect, Fields, Mistake, Row, Sample, Splitter, TextRow};
 use super::survey::Shape;
 use super::types::is_placeholder;
-use super::values::{begins_with_date, is_month, is_value};
+use super::values::{begins_with_date, is_month, is_value, names_payments};
 use crate::event_time::words::names_date;
 
 /// Number of rows at the end of a table that can be its footer.
@@ -19,9 +19,11 @@ const TOTALS: &str = "total totals subtotal sum gesamt gesamtsumme gesamtbetrag 
     totaal totalt totaux razem celkem итого 合計 合计 总计 合计金额 합계";
 /// Words for a balance. Without a column of dates, such a row can be data.
 const BALANCES: &str = "balance saldo solde kontostand anfangssaldo endsaldo saldovortrag schlusssaldo остаток 余额 残高";
+/// Words for the balance at the end of a period.
+const CLOSING: &str = "closing ending end final finale neuer endsaldo schlusssaldo";
 /// Other words of such labels.
 const QUALIFIERS: &str = "grand sub account transactions amount opening closing beginning ending final initial alter neuer brought carried forward previous \
-    available current start end anterior inicial iniziale finale";
+    available current start starting end anterior inicial iniziale finale";
 
 /// The rows of a table that are left out.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -56,7 +58,11 @@ pub fn begins_like_summary(text: &str) -> bool {
 }
 
 fn filled(cells: &[String]) -> Vec<&str> {
-    cells.iter().map(String::as_str).filter(|it| !it.is_empty() && !is_placeholder(it)).collect()
+    cells
+        .iter()
+        .map(String::as_str)
+        .filter(|it| !matches!(*it, "" | "=") && !is_placeholder(it))
+        .collect()
 }
 
 impl Summaries {
@@ -76,7 +82,16 @@ impl Summaries {
         let with_share = |share: usize| {
             (0..columns).find(|place| dated(*place).count() * share >= whole.len().max(1))
         };
-        let Some(date) = with_share(2).or_else(|| with_share(3)) else {
+        // Some banks write no year.
+        let by_name = || {
+            table
+                .names
+                .first()?
+                .as_ref()
+                .filter(|it| names_date(it) && names_payments(table.names.iter().flatten()))
+                .map(|_| 0)
+        };
+        let Some(date) = with_share(2).or_else(|| with_share(3)).or_else(by_name) else {
             return Summaries::default();
         };
 
@@ -86,10 +101,11 @@ impl Summaries {
                 payments.iter().all(|row| row.cells.get(*place).is_none_or(String::is_empty))
             })
             .collect();
-        if !balance_columns
-            .iter()
-            .filter_map(|place| table.names[*place].as_ref())
-            .any(|it| is_label(it, &[BALANCES]))
+        if payments.is_empty()
+            || !balance_columns
+                .iter()
+                .filter_map(|place| table.names[*place].as_ref())
+                .any(|it| is_label(it, &[BALANCES]))
         {
             balance_columns.clear();
         }
@@ -115,7 +131,11 @@ impl Summaries {
 
     /// Whether a row is left out.
     pub fn has(&self, row: &[u8], fields: &Fields) -> bool {
-        self.is_subtotal(fields) || (!self.footer.is_empty() && self.footer.contains(&xxh3_64(row)))
+        self.is_subtotal(fields) || self.is_footer(row)
+    }
+
+    pub fn is_footer(&self, row: &[u8]) -> bool {
+        !self.footer.is_empty() && self.footer.contains(&xxh3_64(row))
     }
 
     /// Whether a row anywhere in the table has the label of a total instead of a date.
@@ -152,6 +172,38 @@ impl Summaries {
             || (is_labelled && !filled.iter().any(|it| begins_with_date(it)))
     }
 
+    /// Finds balances that have a date, and their figure among the amounts. An opening balance alone belongs to the sum.
+    pub fn find_balances(&mut self, last: &[Row<'_>], rows: Sample<'_>, table: &Shape<'_>) {
+        let has_own_column =
+            table.names.iter().flatten().any(|name| words(name).any(|it| is_in(&[BALANCES], &it)));
+        if self.date_column.is_none() || has_own_column {
+            return;
+        }
+        let is_open = |row: &Row<'_>| {
+            row.mistake.is_none()
+                && row.text.iter().any(u8::is_ascii_digit)
+                && !self.is_footer(row.text)
+        };
+        let first = rows.rows(table.dialect).filter(is_open).take(2);
+        let mut splitter = Splitter::new(table.dialect);
+        let mut balances = Vec::new();
+        let mut has_closing = false;
+        for row in first.chain(last.iter().copied().rev().filter(is_open).take(2)) {
+            let cells =
+                splitter.split(row.text).map(|()| splitter.fields.texts()).unwrap_or_default();
+            if let Some(label) = cells
+                .iter()
+                .find(|it| is_label(it, &[BALANCES]) && !it.eq_ignore_ascii_case("balance"))
+            {
+                has_closing |= words(label).any(|it| is_in(&[CLOSING], &it));
+                balances.push(xxh3_64(row.text));
+            }
+        }
+        if has_closing {
+            self.footer.extend(balances);
+        }
+    }
+
     /// Finds the footer among the `last` rows of a table that begins with `table`.
     pub fn find_footer(
         &mut self,
@@ -164,8 +216,11 @@ impl Summaries {
         let rows: Vec<Option<Vec<String>>> = last
             .iter()
             .map(|row| {
-                (row.mistake.is_none() && splitter.split(row.text).is_ok())
-                    .then(|| splitter.fields.texts())
+                // A remark can have wrong quotes, as long as they are closed.
+                let is_closed = row.mistake.is_none()
+                    || (row.mistake == Some(Mistake::TextAfterQuote)
+                        && memchr::memchr_iter(b'"', row.text).count() == 2);
+                (is_closed && splitter.split(row.text).is_ok()).then(|| splitter.fields.texts())
             })
             .collect();
         let is_blank = |cells: &Option<Vec<String>>| {

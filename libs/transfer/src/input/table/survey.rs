@@ -107,6 +107,7 @@ pub fn gather(sample: Sample<'_>, table: &Shape<'_>, options: &TableOptions) -> 
         if is_last && has_summaries {
             let last = &rows[rows.len().saturating_sub(FOOTER_ROWS_MAX)..];
             summaries.find_footer(last, sample, table.dialect, columns.len());
+            summaries.find_balances(last, sample, table);
         }
         let cannot_fail = "these tasks return no errors";
         let workers = workers.at_most(rows.len() / TASK_ROWS);

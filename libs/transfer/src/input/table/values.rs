@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use super::number::{self, Decimal};
 use super::types::read_bool;
-use crate::event_time::loose;
+use crate::event_time::{loose, words};
 
 const MONTHS: [&str; 12] = [
     "january",
@@ -39,6 +39,11 @@ pub fn is_value(text: &str) -> bool {
         || begins_with_date(text)
         || (text.starts_with(|c: char| c.is_ascii_digit()) && has_time_of_day(first))
         || is_address(first)
+}
+
+/// Whether some columns include a date and a sum of money.
+pub fn names_payments<'n>(mut names: impl Iterator<Item = &'n String> + Clone) -> bool {
+    names.clone().any(|it| words::names_date(it)) && names.any(|it| number::names_money(it))
 }
 
 /// Whether a name contains a time with seconds, a network address or a quoted text, like a part of a line in a log.
