@@ -83,12 +83,22 @@ impl Summaries {
             (0..columns).find(|place| dated(*place).count() * share >= whole.len().max(1))
         };
         // Some banks write no year.
+        let has_days = whole
+            .iter()
+            .filter(|row| {
+                row.cells[0].trim_start_matches('\'').starts_with(|it: char| it.is_ascii_digit())
+            })
+            .count()
+            * 2
+            > whole.len();
         let by_name = || {
             table
                 .names
                 .first()?
                 .as_ref()
-                .filter(|it| names_date(it) && names_payments(table.names.iter().flatten()))
+                .filter(|it| {
+                    has_days && names_date(it) && names_payments(table.names.iter().flatten())
+                })
                 .map(|_| 0)
         };
         let Some(date) = with_share(2).or_else(|| with_share(3)).or_else(by_name) else {
@@ -167,7 +177,12 @@ impl Summaries {
         let is_balance = |(place, cell): (usize, &String)| {
             cell.is_empty() || self.balance_columns.contains(&place)
         };
-        let is_labelled = filled.iter().take(3).any(|it| is_label(it, &lists));
+        // Next to other texts, a word such as `Suma` can be a name.
+        let has_only_figures = filled.iter().skip(1).all(|it| is_value(it));
+        let is_evident = |label: &str| {
+            has_only_figures || label.contains(' ') || label.to_lowercase().contains("total")
+        };
+        let is_labelled = filled.iter().take(3).any(|it| is_label(it, &lists) && is_evident(it));
         cells.iter().enumerate().all(is_balance)
             || (is_labelled && !filled.iter().any(|it| begins_with_date(it)))
     }
