@@ -6,6 +6,7 @@ use blockdb::hosting::collections::FieldPath;
 use blockdb::{Object, Record, Result};
 use blockdb_transfer::fields::visit;
 use blockdb_transfer::presentation::Presentation;
+use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
 use super::shown;
 use crate::exit::Outcome;
@@ -44,20 +45,26 @@ impl Column {
             .iter()
             .map(String::as_str)
             .chain([heading])
-            .map(|it| it.chars().count())
+            .map(UnicodeWidthStr::width)
             .max()
             .unwrap_or(0);
-        let width = if may_cut { full.min(CUT_CHARS.max(heading.chars().count())) } else { full };
+        let width = if may_cut { full.min(CUT_CHARS.max(heading.width())) } else { full };
         let has_numbers = cells.iter().all(|it| it.is_empty() || it.parse::<f64>().is_ok());
         Column { heading: heading.to_owned(), cells, full, width, has_numbers, is_shown: true }
     }
 
     fn cell(&self, row: usize) -> String {
         let cell = &self.cells[row];
-        match cell.chars().nth(self.width) {
-            Some(_) => cell.chars().take(self.width - 1).chain(['…']).collect(),
-            None if self.has_numbers => format!("{cell:>0$}", self.width),
-            None => cell.clone(),
+        // A Chinese character takes two cells of a terminal.
+        let mut used = 0;
+        let has_room = |character: &char| {
+            used += character.width().unwrap_or(1);
+            used < self.width
+        };
+        match cell.width() > self.width {
+            true => cell.chars().take_while(has_room).chain(['…']).collect(),
+            false if self.has_numbers => format!("{cell:>0$}", self.width),
+            false => cell.clone(),
         }
     }
 }
