@@ -173,6 +173,8 @@ fn only_the_payments_of_a_statement_become_records() {
         "Date,Text,Amount\n03/14/2026 as of 03/12/2026,a,5.00\n3/15/2026 9:30,b,-1.50\n",
         "Date,Text,Amount\n2026-03-01,Opening balance,1.00\n2026-03-14,a,5.00\n2026-03-15,b,-1.50\n2026-03-31,Closing balance,4.50\n",
         "Date,Text,Amount\n2026-03-14,a,\"5.00\" \n2026-03-15,b,-1.50\n\n\"Date downloaded\" 04/06/2026, 6:29 PM\n",
+        "Date,Text,Amount\n2026-03-14,a,5.00\n2026-03-15,b,-1.50\n,Total card bookings,3.50\n",
+        "Start date,End date,Balance\n2026-03-01,2026-03-31,1.00\nDate,Text,Amount\n2026-03-14,a,5.00\n2026-03-15,b,-1.50\n",
         r#"{"account":7,"data":{"transactions":[{"date":"2026-03-14","Amount":"$1,005.00"},{"date":"2026-03-15","Amount":"-$1,001.50"}]}}"#,
     ];
     for (number, text) in files.into_iter().enumerate() {
@@ -222,6 +224,8 @@ fn a_new_column_neither_doubles_an_overlap_nor_merges_equal_payments() {
     shell.write("march.csv", MARCH);
     shell.write("b.csv", "Date,Text,Amount,Kind\n03/26/2026,Books,-$20.00,x\n04/25/2026,Bus,-$3.00,y\n04/25/2026,Bus,-$3.00,y\n");
     shell.ok("blockdb import c march.csv && blockdb import c b.csv --on-existing skip");
+    shell.write("iso.csv", "Date,Text,Amount\n2026-03-26,Books,-$20.00\n");
+    choose(&shell, "c iso.csv", 0);
     assert_eq!(shell.ok("blockdb aggregate c --per month"), "time,count\n2026-03,3\n2026-04,2\n");
 }
 

@@ -125,12 +125,24 @@ impl<'d> Candidates<'d> {
             // The beginning of a period is the same in each row.
             let is_constant =
                 !columns.is_empty() && values.len() > 2 && values.iter().all(|it| *it == values[0]);
+            // The next column can have the same days with their times.
+            let next =
+                columns.get(column.saturating_add(1)).and_then(|it| self.fields.get(it.as_str()));
+            let extends = |(day, time): (&&Value, &&Value)| {
+                day.as_str()
+                    .zip(time.as_str())
+                    .is_some_and(|(day, time)| time.len() > day.len() && time.starts_with(day))
+            };
+            let is_shortened = next.is_some_and(|next| {
+                next.len() == values.len() && values.iter().zip(next).all(extends)
+            });
             let is_unnamed = columns.is_empty() && rank(field).is_none();
             (
                 has_gaps,
                 is_unnamed,
                 has_part(field, SECONDARY),
                 is_constant,
+                is_shortened,
                 column,
                 field.matches('.').count(),
                 rank(field),
@@ -170,7 +182,9 @@ impl<'d> Candidates<'d> {
 
     /// A field that is called a time, for a message if nothing was guessed.
     pub fn unread(&self) -> Option<&str> {
-        let is_time = |field: &str| NAMES.contains(&letters(field).trim_start_matches('@'));
+        let is_time = |field: &str| {
+            NAMES.contains(&letters(field).trim_start_matches('@')) || has_part(field, "日付 日期")
+        };
         let found = self.fields.iter().find(|(field, values)| {
             is_time(field)
                 && values.len() * 2 > self.documents

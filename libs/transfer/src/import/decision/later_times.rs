@@ -1,9 +1,10 @@
 //! Checks that the times of a later file fit the way in which its collection reads them.
 
-use blockdb::Result;
 use blockdb::hosting::collections::EventTime;
+use blockdb::{Result, Value};
 
 use super::time::Beginning;
+use crate::OnExisting;
 use crate::advice::configure;
 use crate::doubt::{Choice, Setting};
 use crate::event_time::loose::{self, Order};
@@ -51,6 +52,21 @@ impl Request {
         }
         let field = time.field().as_str();
         let values = input.values(field)?;
+        // Every collection reads ISO 8601, but such a row differs from the stored one.
+        let is_iso = |value: &Value| {
+            own.is_some_and(|own| loose::read_as(text(value).trim(), own).is_none())
+                && text(value).get(4..5) == Some("-")
+        };
+        let compares_rows = self.options.on_existing == OnExisting::Skip && input.has_content_keys;
+        if compares_rows && !values.is_empty() && values.iter().all(is_iso) {
+            let cause = format!(
+                "the dates in {field:?} are not written as in earlier files, so stored rows would not be found"
+            );
+            return Err(self.tables.doubts.raise(
+                cause,
+                [Choice::new("rewrite them", [Setting::TimeFormat("%Y-%m-%d".to_owned())])],
+            ));
+        }
         let Some(example) = values.iter().find(|it| time.read(it).is_none()) else { return Ok(()) };
         let Some(guess) = event_time::of_field(field, &values, None)? else { return Ok(()) };
         let formats = match guess.notation {
@@ -82,6 +98,15 @@ impl Request {
         Err(self.tables.doubts.raise(cause, choices))
     }
 
+    /// Reports the first document that lacks the field of the event time.
+    fn note_undated(&self, input: &Beginning<'_>, field: &str) {
+        if let Some(item) = input.items.iter().find(|it| matches!(it.document.get(field), Ok(None)))
+        {
+            self.messages
+                .note(&format!("{} lacks {field:?}; such records have no event time", item.line));
+        }
+    }
+
     /// Reports the first value that is not a time, because periods leave its record out.
     pub(super) fn note_unread(&self, input: &Beginning<'_>, time: &EventTime) -> Result<()> {
         let field = time.field().as_str();
@@ -90,12 +115,8 @@ impl Request {
             values.iter().find(|it| !text(it).trim().is_empty() && time.read(it).is_none())
         {
             self.messages.note(&format!("\"{:.40}\" in {field:?} does not fit the collection's time_format, so such records have no event time", text(value)));
-        } else if values.is_empty()
-            && input.table.is_some()
-            && !input.items.iter().any(Item::is_exported_row)
-            && !input.items.is_empty()
-        {
-            self.messages.note(&format!("the rows lack {field:?}, so they have no event time"));
+        } else if input.table.is_some() && !input.items.iter().any(Item::is_exported_row) {
+            self.note_undated(input, field);
         }
         Ok(())
     }
@@ -104,9 +125,7 @@ impl Request {
     pub(super) fn check_derived(&self, input: &Beginning<'_>, time: &DerivedTime) -> Result<()> {
         let Some(field) = time.fields.first() else { return Ok(()) };
         let values = input.values(field)?;
-        if values.is_empty() && !input.items.is_empty() {
-            self.messages.note(&format!("the rows lack {field:?}, so they have no event time"));
-        }
+        self.note_undated(input, field);
         for item in input.items {
             let (Some(value), None) = (item.document.get(field)?, time.of(&item.document)?) else {
                 continue;

@@ -190,6 +190,7 @@ impl Request {
         let input = Beginning {
             items,
             documents: &documents,
+            has_content_keys: first.has_content_keys,
             table: table.as_deref(),
             columns: &columns,
             glance,

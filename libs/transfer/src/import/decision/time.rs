@@ -34,6 +34,8 @@ pub struct Beginning<'b> {
     pub items: &'b [Item],
     /// The documents of the items.
     pub documents: &'b [Object],
+    /// Whether keys are hashes of values.
+    pub has_content_keys: bool,
     pub table: Option<&'b Structure>,
     /// The names of the table's columns.
     pub columns: &'b [String],
@@ -253,7 +255,13 @@ impl Request {
             _ => None,
         };
         let Some(choices) = choices.filter(|_| may_ask) else { return Ok(notation.clone()) };
-        let example = values.first().map(text).unwrap_or_default();
+        let example = values
+            .iter()
+            .map(text)
+            .min_by_key(|it| {
+                loose::read(it, Some(Order::Day)) == loose::read(it, Some(Order::Month))
+            })
+            .unwrap_or_default();
         Err(self.tables.doubts.raise(
             format!("dates such as {example:?} in {field:?} can be read in two ways"),
             choices,

@@ -325,7 +325,9 @@ impl FileEntry {
         else {
             return Ok(());
         };
-        if Order::of(earlier) == Order::of(given) || !decision.time.is_empty() {
+        let is_exchanged =
+            Order::of(earlier).zip(Order::of(given)).is_some_and(|(one, other)| one != other);
+        if !is_exchanged || !decision.time.is_empty() {
             return Ok(());
         }
         let advice = match &decision.date_field {

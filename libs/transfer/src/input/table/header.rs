@@ -121,7 +121,12 @@ pub fn find_separator(
 pub fn separator_in(first_line: &[u8]) -> u8 {
     let mut found = SEPARATORS.into_iter().filter(|separator| first_line.contains(separator));
     match (found.next(), found.next()) {
-        (Some(separator), None) if !first_line.contains(&b'"') => separator,
+        (Some(separator), None)
+            if !first_line.contains(&b'"')
+                || first_line.windows(3).any(|it| it == [b'"', separator, b'"']) =>
+        {
+            separator
+        }
         _ => b',',
     }
 }

@@ -21,15 +21,104 @@ const GROUP_MARKS: [char; 5] = [' ', '\u{A0}', '\u{202F}', '\'', '\u{2019}'];
 const DIRECTION_MARKS: [char; 2] = ['\u{200E}', '\u{200F}'];
 /// Number of letters in the code of a currency and a mark such as `CR`.
 const CODE_LETTERS: usize = 5;
+/// Japanese fonts show this byte as the sign of the yen.
+const YEN_IN_SHIFT_JIS: &str = "\\";
 /// Signs and codes (ISO 4217) of common currencies. Other letters next to a number could change its value, like `MIO`.
 const CURRENCIES: &[&str] = &[
-    "$", "€", "£", "US$", "CA$", "AU$", "NZ$", "HK$", "A$", "C$", "R$", "S$", "¥", "￥", "₹", "₩",
-    "₽", "₺", "₪", "₴", "₦", "₱", "฿", "₫", "zł", "Kč", "kr", "USD", "EUR", "GBP", "CHF", "JPY",
-    "CNY", "INR", "CAD", "AUD", "NZD", "SEK", "NOK", "DKK", "PLN", "CZK", "BRL", "MXN", "HKD",
-    "SGD", "ZAR", "HUF", "RON", "RUB", "TRY", "UAH", "KRW", "ILS", "AED", "THB", "IDR", "MYR",
-    "Ft", "円", "元", "원", "Rs", "Rp", "RM", "TL", "Fr", "lei", "Ksh", "NT$", "MX$", "руб", "грн",
-    "лв", "RUR", "RMB", "TWD", "PHP", "VND", "PKR", "NGN", "KES", "EGP", "SAR", "ARS", "CLP",
-    "COP", "BGN", "ISK", "BTC", "ETH", "USDT", "USDC",
+    "$",
+    "€",
+    "£",
+    "US$",
+    "CA$",
+    "AU$",
+    "NZ$",
+    "HK$",
+    "A$",
+    "C$",
+    "R$",
+    "S$",
+    "¥",
+    "￥",
+    "₹",
+    "₩",
+    "₽",
+    "₺",
+    "₪",
+    "₴",
+    "₦",
+    "₱",
+    "฿",
+    "₫",
+    "zł",
+    "Kč",
+    "kr",
+    "USD",
+    "EUR",
+    "GBP",
+    "CHF",
+    "JPY",
+    "CNY",
+    "INR",
+    "CAD",
+    "AUD",
+    "NZD",
+    "SEK",
+    "NOK",
+    "DKK",
+    "PLN",
+    "CZK",
+    "BRL",
+    "MXN",
+    "HKD",
+    "SGD",
+    "ZAR",
+    "HUF",
+    "RON",
+    "RUB",
+    "TRY",
+    "UAH",
+    "KRW",
+    "ILS",
+    "AED",
+    "THB",
+    "IDR",
+    "MYR",
+    "Ft",
+    "円",
+    "元",
+    "원",
+    YEN_IN_SHIFT_JIS,
+    "Rs",
+    "Rp",
+    "RM",
+    "TL",
+    "Fr",
+    "lei",
+    "Ksh",
+    "NT$",
+    "MX$",
+    "руб",
+    "грн",
+    "лв",
+    "RUR",
+    "RMB",
+    "TWD",
+    "PHP",
+    "VND",
+    "PKR",
+    "NGN",
+    "KES",
+    "EGP",
+    "SAR",
+    "ARS",
+    "CLP",
+    "COP",
+    "BGN",
+    "ISK",
+    "BTC",
+    "ETH",
+    "USDT",
+    "USDC",
 ];
 /// Words in the names of columns with sums of money.
 const MONEY_WORDS: &str = "amount amt balance debit debits credit credits withdrawal withdrawals deposit deposits inflow outflow betrag umsatz soll haben \
@@ -218,14 +307,17 @@ impl Amount<'_> {
         // With these currencies, $1,200 is not a price with three decimals.
         let has_thousands = decimal == Decimal::Comma
             && fraction.len() == GROUP_DIGITS
-            && matches!(self.currency, Some("$" | "£" | "¥" | "￥" | "円" | "₹" | "₩"));
+            && matches!(
+                self.currency,
+                Some("$" | "£" | "¥" | "￥" | "円" | "₹" | "₩" | YEN_IN_SHIFT_JIS)
+            );
         if is_code || has_thousands || text == "-0" {
             return None;
         }
         let json = any(text, decimal).filter(|json| is_exact(json))?;
         let is_grouped = !whole.is_empty() && !is_digits(whole);
         let is_marked = is_grouped || whole.is_empty() || digits.len() < text.len();
-        let is_amount = self.currency.is_some()
+        let is_amount = self.currency.is_some_and(|it| it != YEN_IN_SHIFT_JIS)
             || (is_marked && !fraction.is_empty())
             || whole.contains([',', '\'', '\u{2019}']);
         Some(Formatted { json, decimals: fraction.len(), is_grouped, is_amount })
@@ -273,7 +365,7 @@ pub fn amount(text: &str) -> Amount<'_> {
 
 fn without_currency(text: &str) -> Option<(&str, &'static str)> {
     let is_symbol = |it: char| {
-        it == '$'
+        matches!(it, '$' | '\\')
             || it.is_ascii_alphabetic()
             || !(it.is_ascii()
                 || it.is_whitespace()

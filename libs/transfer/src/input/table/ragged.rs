@@ -41,11 +41,15 @@ pub fn lengths(
             },
         )
     };
+    let is_last_sparse =
+        records.iter().filter(|row| row.cells.last().is_some_and(String::is_empty)).count() * 2
+            > records.len();
     let is_habit = |is_odd: &dyn Fn(usize) -> bool| {
         let odd: Vec<&TextRow> =
             records.iter().copied().filter(|row| is_odd(row.cells.len())).collect();
         odd.len() >= records.len().clamp(1, 2)
-            && odd.len() * 5 >= records.len()
+            && (odd.len() * 5 >= records.len()
+                || odd.iter().all(|row| row.cells.len() + 1 == columns && is_last_sparse))
             && odd.iter().all(is_aligned)
     };
     let may_have_split_number = dialect.separator == b','

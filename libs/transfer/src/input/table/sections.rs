@@ -126,11 +126,13 @@ pub fn choose(
     if let [first, second] = &sections[..]
         && options.header != Some(first.line)
         && (first.rows <= 1 || (first.rows <= PREAMBLE_ROWS_MAX && second.rows > first.rows))
-        && first.heading.len() < second.heading.len()
+        && (first.heading.len() < second.heading.len()
+            || (second.rows > first.rows
+                && !first.heading.iter().any(|it| names_date(it) && second.heading.contains(it))))
         && first.heading.iter().filter(|it| second.heading.contains(it)).count() * 2
             <= first.heading.len()
     {
-        sections.remove(0);
+        return Ok(sections.pop().filter(|it| options.header.is_none_or(|line| line == it.line)));
     }
     if sections.len() <= 1 {
         return Ok(sections.pop().filter(|it| {

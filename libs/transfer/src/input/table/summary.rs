@@ -254,7 +254,10 @@ impl Summaries {
                     };
                     let is_apart =
                         rows[..at].iter().rev().take_while(|it| !is_dated(it)).any(is_blank);
-                    let is_called_total = cells.iter().any(|it| is_label(it, &[TOTALS]));
+                    let is_called_total = cells.iter().any(|it| {
+                        is_label(it, &[TOTALS])
+                            || (!is_dated(&&rows[at]) && words(it).any(|it| is_in(&[TOTALS], &it)))
+                    });
                     let has_only_numbers =
                         filled(cells).iter().all(|it| is_value(it) && !begins_with_date(it));
                     is_remark(cells, place, columns, is_apart)
@@ -290,7 +293,10 @@ fn is_remark(cells: &[String], place: usize, columns: usize, is_apart: bool) -> 
     if is_label(first, &lists) || words(date).any(|it| is_in(&lists, &it)) {
         return true;
     }
-    if date.is_empty() && begins_like_summary(first) {
+    // `Total card bookings` is a label, and `Total Energies` a name.
+    let is_phrase = first.split(' ').nth(1).is_some_and(|it| it.starts_with(char::is_lowercase));
+    let has_word = words(first).any(|it| is_in(&lists, &it));
+    if date.is_empty() && (begins_like_summary(first) || (has_word && (is_apart || is_phrase))) {
         return true;
     }
     let is_prose = first.split(' ').count() > 2;
