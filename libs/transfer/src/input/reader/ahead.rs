@@ -12,10 +12,14 @@ use blockdb::{Document, Result};
 use memchr::memchr_iter;
 
 use super::{Documents, without_comma};
+use crate::event_time::DerivedTime;
 use crate::input::table::{RowEncoder, Sample};
 
 /// The text that is parsed at a time. This bounds the memory of the results.
 const CHUNK_BYTES_MAX: usize = 1 << 20;
+/// The first rows are encoded before the import has decided, and may have to be converted again. So few are read ahead.
+const EARLY_LINES: u64 = 3000;
+const EARLY_CHUNK_BYTES_MAX: usize = 64 << 10;
 /// The lines or rows of one task.
 const TASK_LINES: usize = 128;
 /// Parsing so much text takes several times as long as the start of a thread.
@@ -52,6 +56,7 @@ impl<T: Send> ReadAhead<T> {
     pub fn next_row(
         &mut self,
         input: &mut Documents,
+        time: Option<&DerivedTime>,
         finish: impl Fn(Document) -> Option<T> + Sync,
     ) -> Result<Option<(u64, T)>> {
         let Some(table) = input.table.as_deref() else { return Ok(None) };
@@ -74,7 +79,7 @@ impl<T: Send> ReadAhead<T> {
                 Ok(parsed)
             };
             let workers = self.workers.at_most(text.len() / WORKER_BYTES_MIN);
-            let parsed = workers.map_with(tasks.len(), || RowEncoder::new(table), encode)?;
+            let parsed = workers.map_with(tasks.len(), || RowEncoder::new(table, time), encode)?;
             self.parsed.extend(parsed.into_iter().flatten());
         }
         let Some(row) = self.parsed.pop_front_if(|row| row.line == input.line) else {
@@ -136,7 +141,12 @@ impl<T: Send> ReadAhead<T> {
 /// The beginning of the unread text. No line of it exceeds the limit for a document.
 fn chunk_of(input: &Documents) -> &[u8] {
     let text = &input.buffer[input.start..];
-    &text[..text.len().min(CHUNK_BYTES_MAX).min(input.text_bytes_max)]
+    let bytes_max = if input.table.is_some() && input.line < EARLY_LINES {
+        EARLY_CHUNK_BYTES_MAX
+    } else {
+        CHUNK_BYTES_MAX
+    };
+    &text[..text.len().min(bytes_max).min(input.text_bytes_max)]
 }
 
 /// The text of a line that looks like one whole object.

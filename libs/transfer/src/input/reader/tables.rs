@@ -71,6 +71,11 @@ impl Documents {
         self.table.as_ref().is_some_and(|table| table.has_keys())
     }
 
+    /// The names of the table's columns.
+    pub fn column_names(&self) -> Vec<String> {
+        self.table.as_ref().map(|table| table.structure.names()).unwrap_or_default()
+    }
+
     /// Whether an earlier import has read the same table with other options.
     pub fn has_other_options(&self) -> bool {
         self.table.as_ref().is_some_and(|table| table.structure.has_other_options)
@@ -226,6 +231,9 @@ impl Documents {
         self.notes.append(&mut table.notes);
         self.structure = Some(table.structure.clone());
         self.line += table.dialect().lines(&text[..length]);
+        if let Some(end) = table.structure.end.filter(|_| self.has_ended) {
+            self.buffer.truncate(self.start + end.max(length));
+        }
         self.start += length;
         // The encoding was checked.
         self.has_lines = Some(true);
@@ -279,7 +287,7 @@ impl Documents {
                 Extent::Whole { length, next } if length > self.text_bytes_max => {
                     (next, Some(Err(too_long())))
                 }
-                Extent::Whole { length, next } => match table.document(&text[..length]) {
+                Extent::Whole { length, next } => match table.document(number, &text[..length]) {
                     Ok(Found::Document(document)) => (next, Some(read(document))),
                     Ok(Found::Nothing) => (next, None),
                     Ok(Found::Summary) => {
@@ -318,8 +326,12 @@ impl Documents {
                     self.fill_rows(dialect.line_end)?;
                     continue;
                 }
+                Extent::Broken(_) if table.is_footer(line_of(text, dialect.line_end)) => {
+                    table.note_summary(number);
+                    (text.len().min(line_of(text, dialect.line_end).len() + 1), None)
+                }
                 Extent::Broken(mistake) => {
-                    let length = memchr(dialect.line_end, text).unwrap_or(text.len());
+                    let length = line_of(text, dialect.line_end).len();
                     // The row ends in this line if the mistake is there, and all of its quotes are closed.
                     let is_here = dialect.extent(&text[..length], true)
                         == Extent::Broken(Mistake::TextAfterQuote);
@@ -327,7 +339,17 @@ impl Documents {
                     if !is_here || !has_pairs {
                         return Err(self.at_line(number, &mistake.error()));
                     }
-                    (text.len().min(length + 1), Some(Err(mistake.error())))
+                    // A state file has the hashes of the rows that earlier builds could read.
+                    let options = &self.table_options;
+                    let may_repair =
+                        options.interprets() && options.whole.is_some() && options.tables.is_none();
+                    let repaired =
+                        dialect.with_doubled_quotes(&text[..length]).filter(|_| may_repair);
+                    let item = match repaired.map(|row| table.document(number, &row)) {
+                        Some(Ok(Found::Document(document))) => read(document),
+                        _ => Err(mistake.error()),
+                    };
+                    (text.len().min(length + 1), Some(item))
                 }
             };
             let lines = dialect.lines(&text[..next]);
@@ -453,6 +475,10 @@ fn has_document(text: &[u8], searched: &mut usize) -> bool {
         *searched += length + 1;
     }
     false
+}
+
+fn line_of(text: &[u8], line_end: u8) -> &[u8] {
+    &text[..memchr(line_end, text).unwrap_or(text.len())]
 }
 
 fn is_document(line: &[u8]) -> bool {

@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use super::number::{self, Decimal};
 use super::types::read_bool;
+use crate::event_time::{loose, words};
 
 const MONTHS: [&str; 12] = [
     "january",
@@ -40,6 +41,11 @@ pub fn is_value(text: &str) -> bool {
         || is_address(first)
 }
 
+/// Whether some columns include a date and a sum of money.
+pub fn names_payments<'n>(mut names: impl Iterator<Item = &'n String> + Clone) -> bool {
+    names.clone().any(|it| words::names_date(it)) && names.any(|it| number::names_money(it))
+}
+
 /// Whether a name contains a time with seconds, a network address or a quoted text, like a part of a line in a log.
 pub fn is_like_log(name: &str) -> bool {
     let words = || name.split([' ', '=', '(', ')']);
@@ -65,6 +71,16 @@ fn is_one_of(names: &[&str], word: &str) -> bool {
 
 /// Whether the text begins with day, month and year in any order, such as `3/4/26`, `2026-03-04T09:30` or `4 Mar 2026`.
 pub fn begins_with_date(text: &str) -> bool {
+    // Most ids, amounts and texts have too few numbers.
+    let mut numbers = text.as_bytes().split(|it| !it.is_ascii_digit()).filter(|it| !it.is_empty());
+    let Some(first) = numbers.next() else { return false };
+    let has_parts = first.len() >= "20260304".len()
+        || (numbers.next().is_some()
+            && (numbers.next().is_some() || text.contains(char::is_alphabetic)));
+    has_parts && (begins_with_english_date(text) || loose::is_date(text))
+}
+
+fn begins_with_english_date(text: &str) -> bool {
     if text.len() == "20260304".len()
         && text.starts_with("20")
         && jiff::civil::Date::strptime("%Y%m%d", text).is_ok()
