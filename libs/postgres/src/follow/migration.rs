@@ -16,6 +16,8 @@ use crate::source::table::Table;
 pub(super) struct Migration {
     /// The commit in which PostgreSQL has described the table. It does so again after each conversion.
     described_at: Lsn,
+    /// Whether that commit can have changed rows of the table before the description.
+    pub follows_rows: bool,
     converted: Vec<String>,
     /// An enum can change without a new description.
     relabelled: Vec<String>,
@@ -32,7 +34,16 @@ impl Migration {
     ) -> Option<Migration> {
         let known = &followed.table;
         let mut migration = Migration { described_at, ..Migration::default() };
-        let replaced = followed.replaced(relation, current);
+        let mut replaced = followed.replaced(relation, current);
+        // A column that no look has seen can have had any name that was free for a while.
+        if let Some(now) = current.filter(|now| known.has_missed_column(now)) {
+            let is_kept = |name: &String| {
+                known.sent().any(|it| it.name == *name && now.column(it.number).is_some())
+            };
+            replaced.extend(
+                relation.columns.iter().map(|it| it.name.clone()).filter(|name| !is_kept(name)),
+            );
+        }
         for sent in &relation.columns {
             let Some(old) = known.sent().find(|it| it.name == sent.name) else {
                 let is_empty = |now: &Table| {
@@ -70,9 +81,11 @@ impl Migration {
             .get(CHANGE)
             .and_then(Value::as_object)
             .and_then(|it| it.get("lsn")?.as_str()?.parse().ok());
+        let is_older =
+            lsn < Some(self.described_at) || self.follows_rows && lsn == Some(self.described_at);
         let is_in = |names: &[String]| names.iter().any(|it| it == column);
         is_in(&self.relabelled)
-            || is_in(&self.converted) && lsn <= Some(self.described_at)
+            || is_in(&self.converted) && is_older
             || is_in(&self.filled) && !previous.contains(column)
     }
 }

@@ -254,8 +254,11 @@ impl<'a, 'j> Writer<'a, 'j> {
                     self.copy(false)?;
                 }
             }
-            Item::Described { table, migration: Some(migration) } => {
-                drop(self.migrations.insert(table, migration))
+            Item::Described { table, migration: Some(mut migration) } => {
+                let mut open = self.pending.iter().rev().take(self.open.rows);
+                migration.follows_rows =
+                    self.journal.position.partial.is_some() || open.any(|it| it.table == table);
+                self.migrations.insert(table, migration);
             }
             Item::Described { table, migration: None } => drop(self.migrations.remove(&table)),
             Item::Irregular { table, columns } => {

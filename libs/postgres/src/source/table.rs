@@ -165,7 +165,7 @@ impl Table {
     }
 
     /// Whether a column was added and dropped again before the later definition `new`. Rows can have had its default meanwhile.
-    fn has_missed_column(&self, new: &Table) -> bool {
+    pub fn has_missed_column(&self, new: &Table) -> bool {
         self.last_number.zip(new.last_number).is_some_and(|(known, last)| {
             (known + 1..=last).any(|number| new.column(number).is_none())
         })

@@ -101,8 +101,15 @@ fn earlier_states_and_proofs_have_the_times_and_gaps_of_postgres() {
 
     // The history gets the values of a migration only with its copy.
     let migrated = commit(&pair, "ALTER TABLE t ALTER n TYPE int USING n * 100");
+    pair.sql("UPDATE t SET n = 5 WHERE id = 2");
+    pair.sql("UPDATE t SET n = 6 WHERE id = 2");
     pair.released();
     drop(pair.follow("t"));
+    let lists = [5, 6].map(|n| {
+        pair.revisions("t").into_iter().find(|it| it["n"] == n).unwrap()["_change"]["migrated"]
+            .clone()
+    });
+    assert_eq!(lists, [json!(["n"]), json!(null)]);
     assert_has(&warnings(migrated), &["a migration may have changed rows of t"]);
     assert!(!warnings(commit(&pair, "SELECT")).contains("a migration"));
 
