@@ -28,6 +28,8 @@ use crate::progress::Phase;
 /// Whole transactions are committed at this size, or after this time since the previous commit.
 const BATCH: Size = Size { rows: 10_000, bytes: 4 << 20 };
 const BATCH_US: u64 = 50_000;
+/// The same time while changes wait. With a slow server, the reads for the first transaction of a batch can take all of the shorter one.
+const BACKLOG_US: u64 = 1_000_000;
 /// A transaction of this size is cut into parts of the size of a batch. A commit needs several times the memory of its rows.
 const WHOLE_MAX: Size = Size { rows: 50_000, bytes: 16 << 20 };
 /// While the tables are idle, the position is stored after this much WAL, so that the slot releases the WAL.
@@ -144,7 +146,8 @@ impl<'a, 'j> Writer<'a, 'j> {
             } else {
                 Reach::interval_us(self.committed_us.saturating_sub(self.active_us))
             };
-            if waited_us >= BATCH_US.max(idle_us) {
+            let has_backlog = self.link.queued_bytes.load(Ordering::Relaxed) > 0;
+            if waited_us >= idle_us.max(if has_backlog { BACKLOG_US } else { BATCH_US }) {
                 self.commit_whole()?;
             }
             if self.whole.rows == 0 {
