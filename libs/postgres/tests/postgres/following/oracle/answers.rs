@@ -129,7 +129,7 @@ impl Answers<'_> {
                     // No warning excuses that a user is named for what a migration did.
                     assert!(
                         field.actor.is_none()
-                            || field.after.is_none()
+                            || json!(field.after).is_null()
                             || entries.any(|it| it.author == field.actor),
                         "{name} {context}"
                     );
