@@ -207,7 +207,7 @@ impl Report {
             let mut known = pages.split(u8::is_ascii_whitespace);
             assess_page(&mut assessment, known.any(|hash| hash == file.page_hash.as_bytes()));
         }
-        let Findings { mut records, anchor, fingerprints, completeness } = findings;
+        let Findings { records, anchor, fingerprints, completeness } = findings;
         let records = records.into_iter().zip(&file.receipts).map(|(it, bytes)| record(it, bytes));
         let records = records.collect::<Result<_>>()?;
         self.show(Findings { records, anchor, fingerprints, completeness });
@@ -290,7 +290,7 @@ impl Report {
     }
 
     fn show(&mut self, findings: Findings<Record>) {
-        let Findings { records, anchor, fingerprints, completeness } = findings;
+        let Findings { mut records, anchor, fingerprints, completeness } = findings;
         let mut replaces = records.first().and_then(|record| record.replaces.clone());
         match completeness {
             Completeness::Stated(answer) => {
