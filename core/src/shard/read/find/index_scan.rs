@@ -119,7 +119,7 @@ impl IndexScan {
         let Slot::Live { body, .. } = &leaf.slot else { return Ok(()) };
         let fields = &self.index.fields;
         let document = Document::from_trusted(body.clone()).try_to_object()?;
-        // A document that exceeds the limits has no place in the order of the index.
+        // A document that exceeds the limits cannot be sorted by the index.
         let Ok(keys) = fields.keys_by(&document, leaf.actor.as_deref()) else { return Ok(()) };
         let [key] = &keys.keys[..] else { return Ok(()) };
         let shared = match self.runs {
