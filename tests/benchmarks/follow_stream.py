@@ -13,6 +13,7 @@ medians. It needs the same as `follow.py`.
 from __future__ import annotations
 
 import argparse
+import signal
 import statistics
 import tempfile
 import time
@@ -66,6 +67,7 @@ def main() -> None:
         help="seconds of pgbench, and large transactions",
     )
     options = parser.parse_args()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
         folder.chmod(0o755)
