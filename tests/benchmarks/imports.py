@@ -156,7 +156,9 @@ def write_files(folder: Path, count: int, scattered: bool) -> dict[str, Path]:
     return paths
 
 
-def compare(blockdb: Path, folder: Path, count: int, rounds: int, scattered: bool) -> None:
+def compare(
+    blockdb: Path, folder: Path, count: int, rounds: int, scattered: bool
+) -> None:
     """Imports each file in both programs, and prints medians and ratios."""
     paths = write_files(folder, count, scattered)
     order = "scattered" if scattered else "ascending"
@@ -174,7 +176,11 @@ def compare(blockdb: Path, folder: Path, count: int, rounds: int, scattered: boo
         show(name, runs, limits)
     customer = "c-7"
     expected = sum(row["customer"] == customer for row in rows(count))
-    show("count", [count_both(blockdb, folder, customer, expected) for _ in range(rounds)], [])
+    show(
+        "count",
+        [count_both(blockdb, folder, customer, expected) for _ in range(rounds)],
+        [],
+    )
 
 
 def measure_limits(folder: Path, path: Path, count: int) -> tuple[float, float]:
@@ -183,7 +189,10 @@ def measure_limits(folder: Path, path: Path, count: int) -> tuple[float, float]:
     writing, hashing, digest = 0.0, 0.0, hashlib.sha256()
     sync = getattr(os, "fdatasync", os.fsync)
     # A child process inherits the peak memory of this one, so the file is read in pieces.
-    with path.open("rb") as source, tempfile.TemporaryFile(dir=folder, buffering=0) as target:
+    with (
+        path.open("rb") as source,
+        tempfile.TemporaryFile(dir=folder, buffering=0) as target,
+    ):
         while piece := source.read(size):
             start = time.perf_counter()
             target.write(piece)
@@ -195,7 +204,9 @@ def measure_limits(folder: Path, path: Path, count: int) -> tuple[float, float]:
     return writing, hashing
 
 
-def import_both(blockdb: Path, folder: Path, name: str, path: Path, count: int) -> tuple[Run, Run]:
+def import_both(
+    blockdb: Path, folder: Path, name: str, path: Path, count: int
+) -> tuple[Run, Run]:
     """Imports a file into new databases."""
     shutil.rmtree(folder / "blockdb", ignore_errors=True)
     (folder / "duckdb").unlink(missing_ok=True)
@@ -217,7 +228,9 @@ def import_both(blockdb: Path, folder: Path, name: str, path: Path, count: int) 
     return own, duckdb(folder, name, str(path), count)
 
 
-def count_both(blockdb: Path, folder: Path, customer: str, expected: int) -> tuple[Run, Run]:
+def count_both(
+    blockdb: Path, folder: Path, customer: str, expected: int
+) -> tuple[Run, Run]:
     """Counts the records of a customer in the databases of the last import."""
     query = json.dumps({"customer": customer})
     own = run([blockdb, "--db", folder / "blockdb", "count", "c", query])
@@ -239,9 +252,13 @@ def check(program: str, found: int, expected: int) -> None:
         sys.exit(f"{program} has {found} records instead of {expected}")
 
 
-def show(name: str, runs: list[tuple[Run, Run]], limits: list[tuple[float, float]]) -> None:
+def show(
+    name: str, runs: list[tuple[Run, Run]], limits: list[tuple[float, float]]
+) -> None:
     """Prints the medians of both programs. A ratio above 1 means that BlockDB is faster."""
-    seconds = [statistics.median(pair[side].seconds for pair in runs) for side in (0, 1)]
+    seconds = [
+        statistics.median(pair[side].seconds for pair in runs) for side in (0, 1)
+    ]
     memory = [max(pair[side].memory for pair in runs) / 10**6 for side in (0, 1)]
     bare = [
         f"{statistics.median(pair[kind] for pair in limits):.2f}" if limits else ""
@@ -260,7 +277,9 @@ def write_statement(path: Path, count: int, has_clock: bool = False) -> Path:
         file.write(f"Date,{'Time,' if has_clock else ''}Text,Reference,Amount\n")
         for number in range(count):
             mixed = number * 2654435761 % 2**32
-            clock = f"{mixed % 24:02}:{mixed % 59:02}:{mixed % 53:02}," if has_clock else ""
+            clock = (
+                f"{mixed % 24:02}:{mixed % 59:02}:{mixed % 53:02}," if has_clock else ""
+            )
             file.write(
                 f"03/{1 + number * 28 // count:02}/2026,{clock}Shop number {mixed % CUSTOMERS},"
                 f'R{mixed:010},"${mixed % 300_000 / 100:,.2f}"\n'
@@ -285,18 +304,28 @@ def compare_builds(old: Path, new: Path, folder: Path, count: int, rounds: int) 
         "JSON lines": [paths["lines"]],
         "CSV with keys": [paths["csv"], "--key-field", "id"],
         "statement": [write_statement(folder / "days.csv", count)],
-        "statement with times": [write_statement(folder / "times.csv", count, has_clock=True)],
+        "statement with times": [
+            write_statement(folder / "times.csv", count, has_clock=True)
+        ],
     }
     print(f"{count:,} records, medians of {rounds} rounds\n")
-    print("| input | old, s | new, s | ratio | old, MB | new, MB |\n|---|--:|--:|--:|--:|--:|")
+    print(
+        "| input | old, s | new, s | ratio | old, MB | new, MB |\n|---|--:|--:|--:|--:|--:|"
+    )
     for name, arguments in inputs.items():
         runs: list[list[Run]] = [[], []]
         for number in range(rounds):
             for side in (1, 0) if number % 2 else (0, 1):
-                runs[side].append(import_new((old, new)[side], folder, arguments, count))
+                runs[side].append(
+                    import_new((old, new)[side], folder, arguments, count)
+                )
         before, after = (statistics.median(it.seconds for it in own) for own in runs)
-        memory = " | ".join(f"{max(it.memory for it in own) / 10**6:.0f}" for own in runs)
-        print(f"| {name} | {before:.2f} | {after:.2f} | {after / before:.2f} | {memory} |")
+        memory = " | ".join(
+            f"{max(it.memory for it in own) / 10**6:.0f}" for own in runs
+        )
+        print(
+            f"| {name} | {before:.2f} | {after:.2f} | {after / before:.2f} | {memory} |"
+        )
     large = write_statement(folder / "days.csv", 10 * count)
     first, second = (import_new(it, folder, [large], 10 * count) for it in (old, new))
     print(
@@ -330,7 +359,9 @@ def watch_memory(blockdb: Path, folder: Path, gigabytes: float) -> None:
     try:
         while written < gigabytes * GIGABYTE:
             piece = template % tuple(range(count, count + PIPE_DOCUMENTS))
-            written += process.stdin.write((",\n" if count else "[").encode() + piece.encode())
+            written += process.stdin.write(
+                (",\n" if count else "[").encode() + piece.encode()
+            )
             count += PIPE_DOCUMENTS
             if written // GIGABYTE > shown:
                 shown = written // GIGABYTE
@@ -343,7 +374,11 @@ def watch_memory(blockdb: Path, folder: Path, gigabytes: float) -> None:
         sys.exit("the import ended before its input")
     memory = wait(process)
     seconds = time.perf_counter() - start
-    check("BlockDB", int(run([blockdb, "--db", folder / "blockdb", "count", "c"]).output), count)
+    check(
+        "BlockDB",
+        int(run([blockdb, "--db", folder / "blockdb", "count", "c"]).output),
+        count,
+    )
     print(
         f"{count:,} records, {written / GIGABYTE:.2f} GB in {seconds:.1f} s; "
         f"greatest memory use {memory / 10**6:.0f} MB"
@@ -356,12 +391,18 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--blockdb", type=Path, default=ROOT / "target/release/blockdb")
-    parser.add_argument("--against", type=Path, help="compare with this build, not with DuckDB")
+    parser.add_argument(
+        "--against", type=Path, help="compare with this build, not with DuckDB"
+    )
     parser.add_argument("--records", type=int, default=1_000_000)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--scattered", action="store_true", help="use keys in no order")
-    parser.add_argument("--folder", type=Path, help="where to create the temporary folder")
-    parser.add_argument("--pipe-gigabytes", type=float, help="import an array of this length")
+    parser.add_argument(
+        "--folder", type=Path, help="where to create the temporary folder"
+    )
+    parser.add_argument(
+        "--pipe-gigabytes", type=float, help="import an array of this length"
+    )
     arguments = parser.parse_args()
     blockdb = arguments.blockdb.resolve()
     with tempfile.TemporaryDirectory(dir=arguments.folder) as name:
@@ -370,7 +411,13 @@ def main() -> None:
             old = arguments.against.resolve()
             compare_builds(old, blockdb, folder, arguments.records, arguments.rounds)
         elif arguments.pipe_gigabytes is None:
-            compare(blockdb, folder, arguments.records, arguments.rounds, arguments.scattered)
+            compare(
+                blockdb,
+                folder,
+                arguments.records,
+                arguments.rounds,
+                arguments.scattered,
+            )
         else:
             watch_memory(blockdb, folder, arguments.pipe_gigabytes)
 

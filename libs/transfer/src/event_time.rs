@@ -129,9 +129,9 @@ impl<'d> Candidates<'d> {
             let next =
                 columns.get(column.saturating_add(1)).and_then(|it| self.fields.get(it.as_str()));
             let extends = |(day, time): (&&Value, &&Value)| {
-                day.as_str()
-                    .zip(time.as_str())
-                    .is_some_and(|(day, time)| time.len() > day.len() && time.starts_with(day))
+                day.as_str().zip(time.as_str()).is_some_and(|(day, time)| {
+                    time.len() > day.len() && time.starts_with(day) && loose::is_date(time)
+                })
             };
             let is_shortened = next.is_some_and(|next| {
                 next.len() == values.len() && values.iter().zip(next).all(extends)
