@@ -254,10 +254,7 @@ impl Summaries {
                     };
                     let is_apart =
                         rows[..at].iter().rev().take_while(|it| !is_dated(it)).any(is_blank);
-                    let is_called_total = cells.iter().any(|it| {
-                        is_label(it, &[TOTALS])
-                            || (!is_dated(&&rows[at]) && words(it).any(|it| is_in(&[TOTALS], &it)))
-                    });
+                    let is_called_total = cells.iter().any(|it| is_label(it, &[TOTALS]));
                     let has_only_numbers =
                         filled(cells).iter().all(|it| is_value(it) && !begins_with_date(it));
                     is_remark(cells, place, columns, is_apart)
