@@ -60,7 +60,11 @@ impl Ahead<'_> {
         queued: &[CollectionId],
         write: impl FnOnce(&mut Ahead<'_>) -> T,
     ) -> T {
-        let workers = Workers::of(&cx.env.host).at_most(WORKERS_MAX.min(queued.len()));
+        // The writer keeps a processor for itself, unless the sealer is so far behind that the writer would soon have to wait.
+        let is_behind = cx.env.pending.is_over(cx.env.tuning.pending_bytes_max() / 2);
+        let all = Workers::of(&cx.env.host);
+        let available = if is_behind { all.count() } else { all.count() - 1 };
+        let workers = all.at_most(available.min(WORKERS_MAX).min(queued.len()));
         let waiting = if workers.count() > 1 { large_drafts(cx, queued) } else { VecDeque::new() };
         workers.at_most(waiting.len()).pipeline(Draft::prepare, |pipeline| {
             write(&mut Ahead { pipeline, waiting, begun: VecDeque::new() })
