@@ -117,7 +117,8 @@ impl Forger {
     /// they replace the genuine pair. Otherwise they are a second pair that claims to follow it.
     pub fn bring_keys(&mut self, instead: bool) -> Result<()> {
         let folder = self.dir.join("global_metadata").join("keys");
-        let (disk, number) = (self.disk.clone(), if instead { 1 } else { 2 });
+        let disk = self.disk.clone();
+        let number = if instead { 1 } else { 2 };
         let record = |genuine: &StoredLeaf| {
             let Slot::Live { salt, body } = &genuine.slot else { panic!("nobody erased it") };
             let mut object = Document::from_canonical(body.clone())?.to_object();
@@ -133,7 +134,9 @@ impl Forger {
                 own.push(key);
             }
             if !instead {
-                let (name, log, cose) = (own[0].name(), own[0].verifier(), own[1].verifier());
+                let name = own[0].name();
+                let log = own[0].verifier();
+                let cose = own[1].verifier();
                 let since = object.get("created_at").expect("a pair has its time").clone();
                 let Value::Timestamp(time) = &since else { panic!("it is a time") };
                 let text = format!("blockdb/rotation@1\n{name}\n2\n{time}\n{log}\n{cose}\n");
@@ -173,7 +176,8 @@ impl Forger {
     }
 
     fn blocks(&self, id: CollectionId) -> Result<Vec<Block>> {
-        let (mut blocks, mut leaves) = (Vec::new(), Vec::new());
+        let mut blocks = Vec::new();
+        let mut leaves = Vec::new();
         for leaf in self.ledger(id, self.restart.collections[&id]).iter(0, true) {
             let leaf = leaf?;
             match &leaf.slot {

@@ -69,7 +69,8 @@ impl From<std::io::Error> for Failure {
 
 /// Reports the outcome of a command and returns its exit status.
 pub fn finish(outcome: Outcome, cli: &Cli) -> ExitCode {
-    let (format, advice) = (cli.output, |error: &Error| advice(error, cli));
+    let format = cli.output;
+    let advice = |error: &Error| advice(error, cli);
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         // The reader has closed the pipe, because it needs no more output.

@@ -74,7 +74,8 @@ fn read_item<'a>(rest: &mut &'a [u8], depth: usize) -> Option<Item<'a>> {
         3 => Item::Text(std::str::from_utf8(take(rest, argument)?).ok()?),
         4 => Item::Array((0..argument).map(|_| read_item(rest, depth)).collect::<Option<_>>()?),
         5 => {
-            let (mut fields, mut before): (Vec<_>, &[u8]) = (Vec::new(), &[]);
+            let mut fields: Vec<_> = Vec::new();
+            let mut before: &[u8] = &[];
             for _ in 0..argument {
                 let start = *rest;
                 let name = read_item(rest, depth)?;

@@ -20,13 +20,16 @@ pub fn judge(kind: &str, case: &Value, keys: &Value) -> Option<Value> {
     let case = Case { case, keys };
     match kind {
         "inclusion" => {
-            let (leaf, root) = (case.hash("leaf_hash")?, case.hash("root")?);
-            let (index, size) = (case.number("index")?, case.number("size")?);
+            let leaf = case.hash("leaf_hash")?;
+            let root = case.hash("root")?;
+            let index = case.number("index")?;
+            let size = case.number("size")?;
             includes(&leaf, index, size, &case.hashes("path")?, &root).then(|| json!({}))
         }
         "consistency" => {
             let (old, new) = (case.hash("old_root")?, case.hash("new_root")?);
-            let (old_size, new_size) = (case.number("old_size")?, case.number("new_size")?);
+            let old_size = case.number("old_size")?;
+            let new_size = case.number("new_size")?;
             continues(old_size, &old, new_size, &new, &case.hashes("path")?).then(|| json!({}))
         }
         "leaf" => leaf(&case),
@@ -104,7 +107,9 @@ fn proof(case: &Case<'_>) -> Option<Value> {
 }
 
 fn cose_case(case: &Case<'_>) -> Option<Value> {
-    let (bytes, keys, origin) = (case.bytes("receipt")?, case.keys()?, case.text("origin")?);
+    let bytes = case.bytes("receipt")?;
+    let keys = case.keys()?;
+    let origin = case.text("origin")?;
     let receipt = cose(&bytes)?;
     if let Some(old_size) = case.number("old_size") {
         let (old, new) = (case.hash("old_root")?, case.hash("new_root")?);

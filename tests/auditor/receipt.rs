@@ -109,7 +109,8 @@ impl<'de> Deserialize<'de> for Object {
 fn json_fields(bytes: &[u8]) -> Option<Fields> {
     let Object(entries) = serde_json::from_slice(bytes).ok()?;
     let mut fields = Fields::default();
-    let (mut version, mut names) = (None, Vec::new());
+    let mut version = None;
+    let mut names = Vec::new();
     let bytes_of = |value: &Value| text::base64(value.as_str()?);
     for (name, value) in &entries {
         if names.contains(&name) {
@@ -139,7 +140,8 @@ fn json_fields(bytes: &[u8]) -> Option<Fields> {
 }
 
 fn check(fields: &Fields, expected: &Expected<'_>) -> Option<Finding> {
-    let (leaf_bytes, proof) = (fields.leaf.as_ref()?, strict_proof(fields.proof.as_ref()?)?);
+    let leaf_bytes = fields.leaf.as_ref()?;
+    let proof = strict_proof(fields.proof.as_ref()?)?;
     let checkpoint = text::checkpoint(proof.note, expected.keys)?;
     let leaf = record::leaf(leaf_bytes)?;
     let has_body = match (&fields.salt, &fields.body) {
@@ -179,7 +181,8 @@ fn check(fields: &Fields, expected: &Expected<'_>) -> Option<Finding> {
     let block = match &fields.block {
         None => None,
         Some((header, header_proof, body)) => {
-            let (header_leaf, header_proof) = (record::leaf(header)?, strict_proof(header_proof)?);
+            let header_leaf = record::leaf(header)?;
+            let header_proof = strict_proof(header_proof)?;
             let holds = header_proof.note == proof.note
                 && header_proof.index == header_leaf.seq
                 && proves(header, header_proof.index, &header_proof.path);
@@ -187,7 +190,8 @@ fn check(fields: &Fields, expected: &Expected<'_>) -> Option<Finding> {
         }
     };
     let since = since(fields.since.as_ref(), &checkpoint, expected)?;
-    let (seq, revision) = (leaf.seq, leaf.revision);
+    let seq = leaf.seq;
+    let revision = leaf.revision;
     Some(Finding { checkpoint, key, seq, revision, has_body, cose, block, since })
 }
 
@@ -212,7 +216,8 @@ fn since(
     };
     let held =
         text::checkpoint(held, expected.keys).filter(|held| held.origin == checkpoint.origin)?;
-    let (size, root) = (checkpoint.size, &checkpoint.root);
+    let size = checkpoint.size;
+    let root = &checkpoint.root;
     let path = match shown {
         Some((from, path)) => Some(path).filter(|_| *from == held.size),
         None => None,
@@ -240,7 +245,8 @@ fn has_shape(from: u64, to: u64, path: &[Hash]) -> bool {
         let k = 1 << (n - 1).ilog2();
         1 + if m <= k { length(m, k, complete) } else { length(m - k, n - k, false) }
     }
-    let (m, n) = (from.min(to), from.max(to));
+    let m = from.min(to);
+    let n = from.max(to);
     m > 0 && path.len() == length(m, n, true)
 }
 
@@ -269,7 +275,10 @@ pub fn cose(bytes: &[u8]) -> Option<Cose<'_>> {
     let proof = cbor::read(proof.bytes()?)?;
     let [first, second, path] = proof.array()? else { return None };
     let path = hashes(path).filter(|path| (1..64).contains(&path.len()))?;
-    let (mut kid, mut claims, mut algorithm, mut tree) = (None, None, None, None);
+    let mut kid = None;
+    let mut claims = None;
+    let mut algorithm = None;
+    let mut tree = None;
     for (name, value) in cbor::read(protected)?.map()? {
         match name {
             Item::Number(1) => algorithm = value.signed(),
@@ -285,7 +294,9 @@ pub fn cose(bytes: &[u8]) -> Option<Cose<'_>> {
         }
     }
     let is_inclusion = *kind == -1;
-    let (first, second, signature) = (first.unsigned()?, second.unsigned()?, signature.fixed()?);
+    let first = first.unsigned()?;
+    let second = second.unsigned()?;
+    let signature = signature.fixed()?;
     // EdDSA (RFC 9053) and Ed25519 (RFC 9864) are the same algorithm here.
     (matches!(algorithm, Some(-8 | -19)) && tree == Some(1)).then_some(Cose {
         protected,

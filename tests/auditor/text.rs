@@ -209,13 +209,15 @@ pub fn checkpoint(note: &str, keys: &[Key]) -> Option<Checkpoint> {
     let (text, signatures) = note.rsplit_once("\n\n")?;
     let lines: Vec<&str> = text.split('\n').collect();
     let [origin, size, root, ..] = lines[..] else { return None };
-    let (size, root) = (decimal(size)?, hash(root)?);
+    let size = decimal(size)?;
+    let root = hash(root)?;
     let is_empty_root = root[..] == Sha256::digest(b"")[..];
     if lines.contains(&"") || (size == 0 && !is_empty_root) {
         return None;
     }
     let text = format!("{text}\n");
-    let (mut is_signed, mut witnesses) = (false, Vec::<&Key>::new());
+    let mut is_signed = false;
+    let mut witnesses = Vec::<&Key>::new();
     let logs = deciding(keys, LOG, origin);
     let lines: Vec<&str> = signatures.strip_suffix('\n')?.split('\n').collect();
     if lines.len() > 100 {

@@ -60,7 +60,8 @@ impl Tree {
         if n == 1 {
             return Vec::new();
         }
-        let (k, middle) = (split(n), start + split(n));
+        let k = split(n);
+        let middle = start + split(n);
         let (mut path, other) = match m < k {
             true => (self.path(m, start, middle), self.hash(middle, end)),
             false => (self.path(m - k, middle, end), self.hash(start, middle)),
@@ -75,7 +76,8 @@ impl Tree {
         if m == n {
             return if complete { Vec::new() } else { vec![self.hash(start, end)] };
         }
-        let (k, middle) = (split(n), start + split(n));
+        let k = split(n);
+        let middle = start + split(n);
         let (mut path, other) = match m <= k {
             true => (self.subproof(m, start, middle, complete), self.hash(middle, end)),
             false => (self.subproof(m - k, middle, end, false), self.hash(start, middle)),

@@ -62,7 +62,8 @@ impl Corpus {
             SIZES.iter().map(|size| Folder::of_records(*size, ORIGIN, &signers.log)).collect();
         let longest = vec![Vec::new(), vec![0xa5; 65_535], b"x".to_vec()];
         folders.push(Folder::new("longest".to_owned(), longest, ORIGIN, &signers.log));
-        let (log_key, witness) = (signers.log.verifier(), signers.witness.verifier());
+        let log_key = signers.log.verifier();
+        let witness = signers.witness.verifier();
         let keys = keys(ORIGIN, &log_key, &signers.cose.verifier(), &witness);
         let mut maker = Maker::default();
         maker.log(&log, &signers);
@@ -218,7 +219,9 @@ impl Maker {
     /// Adds a record's proof as text, together with its leaf.
     pub fn proof(&mut self, text: &str, leaf: &[u8]) {
         let proof = TlogProof::parse(text).expect("it is our own proof");
-        let (index, path, note) = (proof.index, proof.path, proof.checkpoint);
+        let index = proof.index;
+        let path = proof.path;
+        let note = proof.checkpoint;
         let input = json!({ "proof": text, "leaf": base64(leaf) });
         let name = format!("leaf {index} of {}", head(&note).size);
         let mut family = self.family("proof", name, input);
@@ -360,7 +363,8 @@ impl Family<'_> {
             });
             with(CoseHeaders { claims, ..headers.clone() })
         };
-        let (same, other) = (|text: &str| text.to_owned(), |text: &str| flipped_text(text, 0));
+        let same = |text: &str| text.to_owned();
+        let other = |text: &str| flipped_text(text, 0);
         let kid = headers.kid.as_ref().map(|kid| flipped(kid, 0));
         self.flip("key id", "receipt", with(CoseHeaders { kid, ..headers.clone() }));
         self.flip("issuer", "receipt", claims(&other, &same));

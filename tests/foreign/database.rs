@@ -76,7 +76,8 @@ impl Corpus {
 
         let own = VerifierKeys::parse(&db.verifier_key()?)?;
         let origin = head(&notes[0]).origin;
-        let (log, cose) = (&own.logs(&origin)[0], &own.cose(&origin)[0]);
+        let log = &own.logs(&origin)[0];
+        let cose = &own.cose(&origin)[0];
         let keys = keys(&origin, log, cose, &witness.verifier());
         let last = receipt(&orders, 599, &witness)?;
         let mut handed: Vec<(&str, Vec<u8>)> =

@@ -237,7 +237,8 @@ impl<'a, 'g, 'h> Walker<'a, 'g, 'h> {
         self.origins[first] = (first, None);
         let mut frontier = VecDeque::from([first]);
         while let Some(state) = frontier.pop_front() {
-            let (node, length) = (state / 2, self.lengths[state]);
+            let node = state / 2;
+            let length = self.lengths[state];
             if state == 2 * goal + 1 {
                 return Some(self.walk(goal, edge, state));
             }
@@ -253,7 +254,8 @@ impl<'a, 'g, 'h> Walker<'a, 'g, 'h> {
                 if known || longer > longest {
                     continue;
                 }
-                (self.seen[next], self.lengths[next]) = (self.walks, longer);
+                self.seen[next] = self.walks;
+                self.lengths[next] = longer;
                 self.origins[next] = (state, Some(edge));
                 match weight(*to) {
                     0 => frontier.push_front(next),
@@ -278,9 +280,12 @@ impl<'a, 'g, 'h> Walker<'a, 'g, 'h> {
         for (node, edge) in edges.into_iter().rev() {
             match walk.last_mut().filter(|_| node >= self.tangle.transactions) {
                 Some(step) => {
-                    let (op, timed) = (step.edge.reason.op, step.edge.timed);
-                    (step.edge.to, step.edge.reason) = (edge.to, edge.reason);
-                    (step.edge.reason.op, step.edge.timed) = (op, timed);
+                    let op = step.edge.reason.op;
+                    let timed = step.edge.timed;
+                    step.edge.to = edge.to;
+                    step.edge.reason = edge.reason;
+                    step.edge.reason.op = op;
+                    step.edge.timed = timed;
                 }
                 None => walk.push(Step { from: self.tangle.nodes[node], edge: *edge }),
             }
@@ -291,7 +296,8 @@ impl<'a, 'g, 'h> Walker<'a, 'g, 'h> {
 
 /// Splits a closed walk into simple cycles, at the nodes it visits twice.
 fn simple_cycles(walk: Cycle<'_>) -> Vec<Cycle<'_>> {
-    let (mut cycles, mut open): (Vec<Cycle<'_>>, Cycle<'_>) = (Vec::new(), Vec::new());
+    let mut cycles: Vec<Cycle<'_>> = Vec::new();
+    let mut open: Cycle<'_> = Vec::new();
     for step in walk {
         if let Some(place) = open.iter().position(|met| met.from == step.from) {
             cycles.push(open.split_off(place));

@@ -152,7 +152,8 @@ impl<'h> Graph<'h> {
         let last = chain.versions.last();
         let loose = chain.loose.iter().filter_map(|loose| Some((*last?, *loose)));
         for (before, after) in pairs.chain(loose) {
-            let (before_, after_) = (Some(before), Some(after));
+            let before_ = Some(before);
+            let after_ = Some(after);
             let reason = Reason { key, before: before_, after: after_, ..Reason::default() };
             let class = Class::WriteWrite;
             self.add(before.by, Edge { to: after.by, class, timed: false, reason });

@@ -58,7 +58,8 @@ fn one<'h>(history: &'h History, graph: &Graph<'h>, cycle: &mut Cycle<'h>) -> Ki
     if first.edge.class == Class::PredicateReadWrite {
         let mut keys: Vec<&str> = into.iter().map(|seen| seen.key).collect();
         keys.push(first.edge.reason.key);
-        let (reader, writer) = (first.from, first.edge.to);
+        let reader = first.from;
+        let writer = first.edge.to;
         for key in keys {
             out.extend(graph.selections.missed(history, reader, writer, key));
         }
@@ -66,7 +67,8 @@ fn one<'h>(history: &'h History, graph: &Graph<'h>, cycle: &mut Cycle<'h>) -> Ki
     let pairs = || out.iter().flat_map(|out| into.iter().map(move |into| (out, into)));
     for (kind, fits) in [(Kind::PMP, disagree as fn(&_, &_) -> bool), (Kind::OTV, vanishes)] {
         if let Some((out, into)) = pairs().find(|(out, into)| fits(out, into)) {
-            (first.edge.reason, last.edge.reason) = (*out, *into);
+            first.edge.reason = *out;
+            last.edge.reason = *into;
             last.edge.class = class;
             return kind;
         }

@@ -24,7 +24,8 @@ impl Predicate {
         to: Option<String>,
         test: impl Fn(&str, i64) -> bool + Send + Sync + 'static,
     ) -> Self {
-        let (description, from) = (description.into(), from.into());
+        let description = description.into();
+        let from = from.into();
         Predicate { description, from, to, test: Arc::new(test) }
     }
 

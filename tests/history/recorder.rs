@@ -278,8 +278,11 @@ impl<D: Clone + Send + Sync + 'static> Recording<D> {
 
     fn end(&mut self, end: End, revisions: &[u64]) {
         let Some(shared) = self.shared.take() else { return };
-        let (revisions, steps) = (revisions.to_vec(), std::mem::take(&mut self.steps));
-        let (id, process, span) = (self.id, self.process, (self.began, shared.moment()));
+        let revisions = revisions.to_vec();
+        let steps = std::mem::take(&mut self.steps);
+        let id = self.id;
+        let process = self.process;
+        let span = (self.began, shared.moment());
         lock(&shared.ended).push(Ended { id, process, steps, revisions, end, span });
         shared.open.fetch_sub(1, Ordering::SeqCst);
     }
@@ -413,7 +416,8 @@ impl<'a, D: Send + Sync + 'static> Resolving<'a, D> {
 
 impl<D: Send + Sync + 'static> Selection<D> {
     fn predicate(&self, documents: &Arc<HashMap<i64, D>>) -> Predicate {
-        let (documents, matches) = (documents.clone(), self.matches.clone());
+        let documents = documents.clone();
+        let matches = self.matches.clone();
         let prefix = self.prefix.len();
         let test = move |key: &str, token: i64| {
             let document = documents.get(&token);

@@ -155,7 +155,8 @@ impl<'h> Selection<'h> {
         let count = self.entering.len();
         left_out.push(count);
         left_out.sort_unstable();
-        let (mut nodes, mut begin) = (Vec::new(), 0);
+        let mut nodes = Vec::new();
+        let mut begin = 0;
         for end in left_out {
             let (mut low, mut high) = (begin + count, end + count);
             while low < high {

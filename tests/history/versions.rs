@@ -172,7 +172,10 @@ impl<'h> Versions<'h> {
                 let chain = self.lists.entry(key).or_default();
                 if self.committed[index] && chain.place(*element).is_none() {
                     let place = chain.versions.len() + 1;
-                    let (by, value, number, gap) = (index, *element, None, Gap::No);
+                    let by = index;
+                    let value = *element;
+                    let number = None;
+                    let gap = Gap::No;
                     chain.loose.push(Version { by, value, number, place, gap });
                 }
             }

@@ -115,7 +115,8 @@ impl Campaign {
             () => cases,
         };
         let soak_seconds: Option<u64> = variable("BLOCKDB_SOAK_SECONDS");
-        let (clock, running) = (RealClock::new(), Arc::default());
+        let clock = RealClock::new();
+        let running = Arc::default();
         Running::watch(&running, clock);
         Campaign {
             package: "blockdb-tests",

@@ -65,7 +65,8 @@ impl History {
 
     /// Returns the history of a machine that was started again after a crash, and had the state `found`.
     pub fn after_crash(&self, found: Model) -> History {
-        let (masters, is_encrypted) = (self.masters.clone(), self.is_encrypted);
+        let masters = self.masters.clone();
+        let is_encrypted = self.is_encrypted;
         History {
             floor: found,
             exists: true,

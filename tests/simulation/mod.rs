@@ -74,7 +74,8 @@ pub struct Machine {
 impl Machine {
     /// Creates a machine with an empty disk.
     pub fn new(tuning: Tuning, durability: Durability, seed: u64) -> Self {
-        let (disk, clock) = (SimDisk::new(), SimClock::new(START_US));
+        let disk = SimDisk::new();
+        let clock = SimClock::new(START_US);
         Machine { disk, clock, tuning, durability, seed, masters: Vec::new() }
     }
 

@@ -95,7 +95,8 @@ impl Recorder {
             if recording.count_only || recording.only.is_some_and(|only| only != number) {
                 return;
             }
-            let (step, history) = (recording.step, recording.history.clone());
+            let step = recording.step;
+            let history = recording.history.clone();
             let disk = disk.process_crash_image();
             recording.moments.push(Moment { number, step, next, disk, history });
         });

@@ -213,7 +213,8 @@ impl Found<'_> {
     fn sequence(&self, commits: &mut Commits) -> Result<(), String> {
         let mut expected = self.expected.readable();
         let records = self.collection.changes(None, None).map_err(|error| error.to_string())?;
-        let (mut count, mut last) = (0, None::<Record>);
+        let mut count = 0;
+        let mut last = None::<Record>;
         for record in records {
             let record = record.map_err(|error| format!("record {count}: {error}"))?;
             let entry = expected.next().ok_or_else(|| {

@@ -254,7 +254,8 @@ impl Writer {
     fn writes(&mut self, words: &str) -> Vec<TransactionWrite> {
         let write = |word: &str| {
             let sign = word.find(['+', '=']).expect("a write is name+key or name=key");
-            let (name, key) = (word[..sign].to_owned(), word[sign + 1..].to_owned());
+            let name = word[..sign].to_owned();
+            let key = word[sign + 1..].to_owned();
             let put = word[sign..].starts_with('=');
             TransactionWrite { name, key, body: document(&mut self.dice), put }
         };

@@ -37,7 +37,8 @@ pub fn contents(disk: &SimDisk, path: &Path) -> Vec<u8> {
 /// # Panics
 /// If a file cannot be read.
 pub fn decrypted(disk: &SimDisk, folder: &str, master: u8) -> SimDisk {
-    let (files, random) = (Arc::new(disk.clone()), Arc::new(SimRandom::new(0)));
+    let files = Arc::new(disk.clone());
+    let random = Arc::new(SimRandom::new(0));
     let vfs = EncryptedVfs::new(files, random, master_key(master));
     SimDisk::load_from(&vfs, Path::new(folder)).expect("each file can be decrypted")
 }
@@ -55,7 +56,8 @@ fn frames_of_block(block: &[u8]) -> Option<Vec<Vec<u8>>> {
     for entry in 0..number(block, 16)? + number(block, 20)? {
         let entry = BLOCK_HEAD_BYTES + BLOCK_ENTRY_BYTES * entry;
         let end = number(block, entry + 4)?;
-        let (raw_bytes, codec) = (number(block, entry + 8)?, *block.get(entry + 16)?);
+        let raw_bytes = number(block, entry + 8)?;
+        let codec = *block.get(entry + 16)?;
         frames.push(unpack(block.get(start..end)?, codec, raw_bytes)?);
         start = end;
     }
@@ -76,7 +78,8 @@ fn frames_of_table(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
         let suffix_bytes = varint(&index, &mut at)?;
         at += suffix_bytes;
         let _rank = varint(&index, &mut at)?;
-        let (offset, length) = (varint(&index, &mut at)?, varint(&index, &mut at)?);
+        let offset = varint(&index, &mut at)?;
+        let length = varint(&index, &mut at)?;
         frames.push(frame_of_table(bytes, offset, length)?);
     }
     frames.push(index);

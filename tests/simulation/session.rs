@@ -320,7 +320,8 @@ impl Session {
     }
 
     fn seal(&mut self, collection: &Collection) -> Result<Outcome, String> {
-        let (name, known) = (collection.name().to_owned(), self.history.visible());
+        let name = collection.name().to_owned();
+        let known = self.history.visible();
         let answer = collection.seal();
         let newest = match (answer, known.collections.get(&name)) {
             (Ok(newest), Some(_)) => newest,

@@ -99,7 +99,8 @@ fn a_closed_database_keeps_only_a_short_log() {
 fn a_thousand_collections_share_one_log_few_files_and_one_budget() {
     let _turn = TURN.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let (path, copy) = (folder.path().join("db"), folder.path().join("copy"));
+    let path = folder.path().join("db");
+    let copy = folder.path().join("copy");
     let collections = count(1000, 300);
     let db = Db::open(&path).expect("it opens");
     let before = open_files();
@@ -111,7 +112,9 @@ fn a_thousand_collections_share_one_log_few_files_and_one_budget() {
     }
     let busy = db.create_collection("busy", CollectionOptions::new()).expect("it is made");
     let resting = resident_bytes();
-    let (mut files, mut log, mut most) = (0, 0, 0);
+    let mut files = 0;
+    let mut log = 0;
+    let mut most = 0;
     let mut watch = |done: u64, _: &blockdb::BulkResult| {
         if done.is_multiple_of(10_000) {
             files = files.max(open_files());
@@ -151,7 +154,8 @@ fn thousands_of_collections_with_three_indexes_each_open_fast_and_stay_small() {
     let path = folder.path().join("db");
     let collections = count(5000, 200);
     let db = Db::open(&path).expect("it opens");
-    let (before, files_before) = (resident_bytes(), open_files());
+    let before = resident_bytes();
+    let files_before = open_files();
     let mut files = 0;
     for number in 0..collections {
         let name = format!("c{number:05}");
@@ -194,7 +198,8 @@ fn of_thousands_of_collections_only_the_active_ones_cost_memory() {
     let _turn = TURN.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().join("db");
-    let (collections, active) = (count(10_000, 500), count(100, 20));
+    let collections = count(10_000, 500);
+    let active = count(100, 20);
     let before = resident_bytes();
     let db = Db::open(&path).expect("it opens");
     let name = |number: u64| format!("c{number:05}");

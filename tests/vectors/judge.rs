@@ -16,14 +16,16 @@ pub fn judge(kind: &str, case: &Value, keys: &Value) -> Option<Value> {
     match kind {
         "inclusion" => {
             let path = case.hashes("path")?;
-            let (leaf, root) = (case.hash("leaf_hash")?, case.hash("root")?);
+            let leaf = case.hash("leaf_hash")?;
+            let root = case.hash("root")?;
             verify_inclusion(&leaf, case.number("index")?, case.number("size")?, &path, &root)
                 .ok()?;
             Some(json!({}))
         }
         "consistency" => {
             let (old, new) = (case.hash("old_root")?, case.hash("new_root")?);
-            let (old_size, new_size) = (case.number("old_size")?, case.number("new_size")?);
+            let old_size = case.number("old_size")?;
+            let new_size = case.number("new_size")?;
             verify_consistency(old_size, &old, new_size, &new, &case.hashes("path")?).ok()?;
             Some(json!({}))
         }

@@ -92,7 +92,9 @@ impl Log {
     }
 
     fn with(size: u64, has_personal_keys: bool, chance: &mut Chance) -> Self {
-        let (mut leaves, mut openings, mut headers) = (Vec::new(), Vec::new(), Vec::new());
+        let mut leaves = Vec::new();
+        let mut openings = Vec::new();
+        let mut headers = Vec::new();
         let mut first_seq = 0;
         for seq in 0..size {
             if seq - first_seq > 4 + chance.below(4) {

@@ -46,7 +46,8 @@ pub fn release(package: &str) -> anyhow::Result<(PathBuf, PathBuf)> {
 
 /// The path of the native library of a package, in the folder of a profile.
 pub fn library(profile: &str, package: &str) -> PathBuf {
-    let (prefix, suffix) = (std::env::consts::DLL_PREFIX, std::env::consts::DLL_SUFFIX);
+    let prefix = std::env::consts::DLL_PREFIX;
+    let suffix = std::env::consts::DLL_SUFFIX;
     let name = format!("{prefix}{}{suffix}", package.replace('-', "_"));
     workspace::target().join(profile).join(name)
 }

@@ -81,7 +81,8 @@ pub fn skipped(cells: &str) {
 /// Formats a duration in minutes and seconds.
 pub fn seconds(took: Duration) -> String {
     let tenths = took.as_millis() / 100;
-    let (minutes, rest) = (tenths / 600, tenths % 600);
+    let minutes = tenths / 600;
+    let rest = tenths % 600;
     if minutes > 0 {
         format!("{minutes} min {} s", rest / 10)
     } else {

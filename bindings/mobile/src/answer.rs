@@ -55,7 +55,8 @@ impl NativeDatabase {
         as_of_seq: Option<i64>,
     ) -> Result<NativePage> {
         let options = FindVerifiedOptions { history, as_of_seq: position(as_of_seq)? };
-        let (matching, read) = (filter(Some(matching))?, Verified(self.0.collection(collection)));
+        let matching = filter(Some(matching))?;
+        let read = Verified(self.0.collection(collection));
         let records = read.0.find_verified(matching, options)?;
         NativePage::of_records(read.during(records))
     }
@@ -166,6 +167,7 @@ pub fn check_answer_offline(
     }
     .with_form(question.history, question.totals)?;
     let until = complete_until.as_deref().map(blockdb::Timestamp::parse).transpose()?;
-    let (keys, collection) = (options.keys()?, options.collection.as_deref());
+    let keys = options.keys()?;
+    let collection = options.collection.as_deref();
     NativeCheckedAnswer::of(blockdb::check_answer_of(&answer, &keys, expected, collection, until)?)
 }

@@ -179,7 +179,8 @@ impl NativeDatabase {
         until: Option<String>,
         limit: Option<i64>,
     ) -> Result<NativePage> {
-        let (after, until) = (place(after.as_deref())?, place(until.as_deref())?);
+        let after = place(after.as_deref())?;
+        let until = place(until.as_deref())?;
         let records = self.0.collection(collection).changes(after, until)?;
         let events =
             records.map(|read| read.map(|record| Event { cursor: record.cursor(), record }));
@@ -196,7 +197,8 @@ impl NativeDatabase {
         after: Option<String>,
         matching: Option<String>,
     ) -> Result<Arc<NativeWatch>> {
-        let (collection, after) = (self.0.collection(collection), place(after.as_deref())?);
+        let collection = self.0.collection(collection);
+        let after = place(after.as_deref())?;
         let watch = match matching {
             None => collection.watch(after)?,
             Some(text) => collection.watch_matching(after, filter(Some(&text))?)?,

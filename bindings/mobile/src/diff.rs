@@ -17,7 +17,8 @@ impl NativeDatabase {
         key: Option<String>,
         limit: Option<i64>,
     ) -> Result<Vec<String>> {
-        let (after, until) = (place(after.as_deref())?, place(until.as_deref())?);
+        let after = place(after.as_deref())?;
+        let until = place(until.as_deref())?;
         let limit = limit.map(|limit| natural("limit", limit)).transpose()?;
         let collection = self.0.collection(collection);
         crate::warning::report(collection.warnings_between(after, until)?);

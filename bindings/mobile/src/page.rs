@@ -59,7 +59,8 @@ impl Reading {
         if let Some(error) = self.failed.take() {
             return Err(error.into());
         }
-        let (mut records, mut bytes) = (Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut bytes = 0;
         while records.len() < PAGE_RECORDS && bytes < PAGE_BYTES {
             match self.source.next() {
                 None => return Ok((records, false)),

@@ -92,7 +92,8 @@ impl Handle {
     /// contains the transactions whose functions make the request.
     #[napi]
     pub fn send(&self, port: &Port, id: u32, bytes: BufferSlice<'_>, length: u32, inside: &Inside) {
-        let (resource, request) = (self.0.clone(), first(&bytes, length).to_vec());
+        let resource = self.0.clone();
+        let request = first(&bytes, length).to_vec();
         let is_inline = operations::is_short_remote_call(&resource, &request);
         let act = move || operations::try_carry_out(&resource, &request);
         let done = port.responder(id);

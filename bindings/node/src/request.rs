@@ -133,7 +133,8 @@ impl<'a> Request<'a> {
     /// Reads the filter, sort order, fields, skip, limit and moment of a query, and whether it searches all revisions.
     pub fn query(&mut self) -> Result<FindQuery> {
         let mut query = FindQuery::new(self.object()?)?;
-        let (sort, fields) = (self.texts()?, self.texts()?);
+        let sort = self.texts()?;
+        let fields = self.texts()?;
         if !sort.is_empty() {
             query = query.sort_by(&sort)?;
         }

@@ -88,7 +88,8 @@ impl Bulk {
         }
         let mut bulk = Some(self);
         port::start(py, false, None, move || {
-            let (bulk, is_cancelled) = (bulk.take().expect("it does not run again"), stop_flag());
+            let bulk = bulk.take().expect("it does not run again");
+            let is_cancelled = stop_flag();
             let done = ending::attach(|py| Told(bulk.run(py, &is_cancelled)));
             done.ok_or_else(|| Error::new(Code::Closed, "the interpreter has ended"))
         })
@@ -97,7 +98,9 @@ impl Bulk {
     fn run(self, py: Python<'_>, is_cancelled: &AtomicBool) -> PyResult<String> {
         let Bulk { collection, model, items, batch, splits, skip } = self;
         let on_error = if skip { OnError::Skip } else { OnError::Stop };
-        let (items, refused, open) = (items.into_bound(py), Refused::default(), Open::default());
+        let items = items.into_bound(py);
+        let refused = Refused::default();
+        let open = Open::default();
         let (give, batches) = sync_channel::<Vec<Keyed>>(BATCHES_AHEAD);
         let mut taker = Taker { batches, open: open.clone(), splits, is_paused: true };
         let mut source =
@@ -246,7 +249,8 @@ impl Source<'_> {
     /// Takes as many items as the engine commits at once.
     fn batch(&mut self) -> std::result::Result<Vec<Keyed>, Stop> {
         let py = self.items.py();
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         self.open.lock().reserve(self.batch.min(4096));
         while count < self.batch && bytes < BATCH_BYTES_MAX / 2 {
             let Some(next) = ending::call_back(py, || self.items.next()) else { break };

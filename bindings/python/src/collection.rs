@@ -166,7 +166,9 @@ impl Collection {
                 Err(error) => Err(raise(py, &error)),
             };
         }
-        let (home, handle, key) = (&handle.home, handle.clone(), key.0);
+        let home = &handle.home;
+        let handle = handle.clone();
+        let key = key.0;
         home.read(py, move || {
             let found = handle.collection.get_given(&key, revision.0, as_of)?;
             Ok(found.map(|record| handle.model.record(record)))
@@ -210,7 +212,8 @@ impl Collection {
             reverse.0,
         ));
         let scan = scan.as_of(as_of);
-        let (style, model) = (handle.home.style, &handle.model);
+        let style = handle.home.style;
+        let model = &handle.model;
         let tally = Tally::default();
         let warnings = tally.clone();
         let collection = handle.collection.clone();
@@ -247,7 +250,8 @@ impl Collection {
         let find = handle
             .collection
             .find_as(query.as_of(place("as_of", as_of)?).all_revisions(all_revisions.0));
-        let (style, model) = (handle.home.style, handle.model.of_fields(&fields.0));
+        let style = handle.home.style;
+        let model = handle.model.of_fields(&fields.0);
         let answer = Answer::of_records(style, &model, move |first| match least(limit.0, first) {
             Some(limit) => find.clone().limit(limit).iter(),
             None => find.iter(),
@@ -337,9 +341,11 @@ impl Collection {
         limit: Arg<Option<u64>>,
     ) -> PyResult<Answer> {
         let handle = self.0.get().or_raise(py)?.clone();
-        let (after, until) = (place("after", after)?, place("until", until)?);
+        let after = place("after", after)?;
+        let until = place("until", until)?;
         let limit = limit.0.map_or(usize::MAX, |limit| limit.try_into().unwrap_or(usize::MAX));
-        let (style, model) = (handle.home.style, handle.model.clone());
+        let style = handle.home.style;
+        let model = handle.model.clone();
         Ok(Answer::of_records(style, &model, move |_| {
             let records = handle.changes(after, until)?;
             Ok(Box::new(records.take(limit)))
@@ -424,7 +430,8 @@ impl Collection {
         until: Arg<Option<u64>>,
     ) -> PyResult<Answer> {
         let handle = self.0.get().or_raise(py)?.clone();
-        let (style, model) = (handle.home.style, handle.model.clone());
+        let style = handle.home.style;
+        let model = handle.model.clone();
         let scan = move |_| handle.scan_verified(after.0, until.0);
         Ok(Answer::of_records(style, &model, scan))
     }
@@ -466,7 +473,8 @@ impl Collection {
         let filter = answers::filter(filter)?;
         let options = FindVerifiedOptions { history: history.0, as_of_seq: as_of_seq.0 };
         let handle = self.0.get().or_raise(py)?.clone();
-        let (style, model) = (handle.home.style, handle.model.clone());
+        let style = handle.home.style;
+        let model = handle.model.clone();
         let find = move |_| handle.find_verified(filter.clone(), options);
         Ok(Answer::of_records(style, &model, find))
     }

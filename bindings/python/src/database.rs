@@ -48,7 +48,8 @@ pub struct Home {
 
 impl Home {
     fn new(db: Db, style: Style, syncs: bool, origin: Arc<Origin>) -> Home {
-        let (is_remote, transactions) = (!db.is_embedded(), AtomicUsize::new(0));
+        let is_remote = !db.is_embedded();
+        let transactions = AtomicUsize::new(0);
         Home { db, style, is_remote, syncs, transactions, origin }
     }
 
@@ -127,13 +128,15 @@ pub fn open(
         }
         if shared.0 { blockdb_server::shared(options) } else { Ok(options) }
     };
-    let (first, dir) = (options().or_raise(py)?, absolute(path.0.clone()));
+    let first = options().or_raise(py)?;
+    let dir = absolute(path.0.clone());
     let origin = match (shared.0, read_only.0) {
         (true, _) => Origin::new(move || options()?.join_later(&dir)),
         (false, true) => Origin::new(move || options()?.open(&dir)),
         (false, false) => Origin::of_parent(&path.0),
     };
-    let (style, syncs) = (Style::of(awaited.0), matches!(durability, Durability::Sync));
+    let style = Style::of(awaited.0);
+    let syncs = matches!(durability, Durability::Sync);
     style.call(py, None, move || {
         Ok(Home::new(first.open(&path.0)?, style, syncs, origin.clone()).into_database())
     })
@@ -155,7 +158,8 @@ pub fn connect(
 ) -> Given {
     let reads = reads.0.map(str::parse).transpose().or_raise(py)?;
     state.0.as_deref().map(check_output).transpose().or_raise(py)?;
-    let (verifier_key, state) = (verifier_key.0.map(absolute_if_file), state.0.map(absolute));
+    let verifier_key = verifier_key.0.map(absolute_if_file);
+    let state = state.0.map(absolute);
     let options = move || {
         let mut options = ConnectOptions::new().timeout_ms(timeout_ms.0);
         if let Some(reads) = reads {
@@ -179,7 +183,9 @@ pub fn connect(
     let style = Style::of(awaited.0);
     style.call(py, None, move || {
         let db = first.connect(&urls.0)?;
-        let (options, urls, security) = (options.clone(), urls.0.clone(), first.security()?);
+        let options = options.clone();
+        let urls = urls.0.clone();
+        let security = first.security()?;
         let origin = Origin::new(move || options().connect_later(&urls, &security));
         Ok(Home::new(db, style, true, origin).into_database())
     })

@@ -20,7 +20,8 @@ pub fn diff(
     key: Key<Option<String>>,
     limit: Arg<Option<usize>>,
 ) -> Given {
-    let (after, until) = (place("after", after)?, place("until", until)?);
+    let after = place("after", after)?;
+    let until = place("until", until)?;
     of.call(py, None, move |collection| {
         blocking(|| {
             let warnings = collection.warnings_between(after, until)?;

@@ -11,7 +11,8 @@ pub fn raise(py: Python<'_>, error: &Error) -> PyErr {
         let make = MAKE.import(py, "blockdb.errors", "from_code")?;
         let violations: Vec<(&str, &str, &str)> =
             error.errors().iter().map(|e| (&*e.path, &*e.rule, &*e.found)).collect();
-        let (code, reason) = (error.code().as_str(), error.reason().map(Reason::as_str));
+        let code = error.code().as_str();
+        let reason = error.reason().map(Reason::as_str);
         Ok(PyErr::from_value(make.call1((code, error.detail_with_place(), violations, reason))?))
     };
     make().unwrap_or_else(|failure| failure)

@@ -25,7 +25,8 @@ pub struct Feed {
 
 impl Feed {
     pub fn new(style: Style, model: Model, watch: Watch) -> Self {
-        let (stopper, closed) = (watch.stopper(), Arc::default());
+        let stopper = watch.stopper();
+        let closed = Arc::default();
         Feed { watch: Owned::new(Mutex::new(watch)), stopper, closed, style, model }
     }
 }
@@ -34,7 +35,8 @@ impl Feed {
 impl Feed {
     /// Returns the next records. The result is empty if the time is over, or if the feed or its database was closed.
     fn next(&self, py: Python<'_>, timeout_ms: Arg<Option<u64>>) -> Given {
-        let (watch, closed) = (self.watch.get().or_raise(py)?.clone(), self.closed.clone());
+        let watch = self.watch.get().or_raise(py)?.clone();
+        let closed = self.closed.clone();
         let timeout = timeout_ms.0.map_or(Duration::MAX, Duration::from_millis);
         let model = self.model.clone();
         self.style.call(py, None, move || {

@@ -41,7 +41,8 @@ pub fn forked(py: Python<'_>) -> PyResult<()> {
     // No Python code runs while this is locked, so it is free during a fork.
     static NOTICING: Mutex<()> = Mutex::new(());
     let noticing = NOTICING.lock().unwrap_or_else(PoisonError::into_inner);
-    let (known, process) = (PROCESS.load(Ordering::Acquire), std::process::id());
+    let known = PROCESS.load(Ordering::Acquire);
+    let process = std::process::id();
     if known == 0 || known == process {
         PROCESS.store(process, Ordering::Release);
         return Ok(());
@@ -65,7 +66,8 @@ fn close_inherited_sockets(py: Python<'_>, sockets: BTreeMap<i32, u64>) -> PyRes
     if sockets.is_empty() {
         return Ok(());
     }
-    let (os, stat) = (py.import("os")?, py.import("stat")?);
+    let os = py.import("os")?;
+    let stat = py.import("stat")?;
     for (descriptor, inode) in sockets {
         // The parent may have closed the socket, and used its descriptor for something else.
         let Ok(found) = os.call_method1("fstat", (descriptor,)) else { continue };

@@ -106,7 +106,8 @@ impl Outbox {
                 (Place::Server, open, None)
             }
         };
-        let (logger, collection) = (Logger::Python, collection.0);
+        let logger = Logger::Python;
+        let collection = collection.0;
         let target = Target { logger, host, collection, place, open, bytes_max };
         Ok(Outbox(Owned::renewed_by(Started::new(target, home).or_raise(py)?, Started::renewed)))
     }
@@ -135,7 +136,8 @@ impl Outbox {
 
     /// Closes the database. A later line opens it again, as `folder` if that is given.
     fn close(&self, py: Python<'_>, folder: Option<Folder>) -> PyResult<bool> {
-        let (own, open) = (self.0.get().or_raise(py)?, folder.map(Folder::opener));
+        let own = self.0.get().or_raise(py)?;
+        let open = folder.map(Folder::opener);
         if let Some(open) = open.clone() {
             own.target.store(Arc::new(Target { open, ..Target::clone(&own.target.load()) }));
         }

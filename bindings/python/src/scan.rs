@@ -83,7 +83,8 @@ impl Answer {
     ) -> Self {
         let model = model.clone();
         let shown = move |limit| {
-            let (records, model) = (begin(limit)?, model.clone());
+            let records = begin(limit)?;
+            let model = model.clone();
             Ok(Box::new(records.map(move |record| record.map(|it| model.record(it)))) as Shown)
         };
         Answer::new(style, Box::new(shown))

@@ -36,9 +36,11 @@ pub fn run(
     options: &Bound<'_, PyAny>,
     act: impl Fn(Call, &Db) -> Result<String> + Send + 'static,
 ) -> Given {
-    let (options, style) = (value::filter("options", options).or_raise(py)?, home.style);
+    let options = value::filter("options", options).or_raise(py)?;
+    let style = home.style;
     let act = move || {
-        let (collection, options) = (collection.clone(), options.clone());
+        let collection = collection.clone();
+        let options = options.clone();
         act(Call { caller: Caller::Python, collection, options, observer: stop_flag() }, &home.db)
     };
     match style {
@@ -49,7 +51,8 @@ pub fn run(
 
 /// Waits for the report. After Ctrl-C it also waits for the call to end, so that the program finds what was stored.
 fn wait(py: Python<'_>, act: impl FnMut() -> Result<String> + Send + 'static) -> Given {
-    let ((give, report), (give_end, end)) = (channel(), channel());
+    let (give, report) = channel();
+    let (give_end, end) = channel();
     let give_both = move |result: Result<String>| {
         let detail = result.as_ref().err().map(|error| error.detail().to_owned());
         // Only one of the two is awaited.

@@ -74,7 +74,8 @@ struct Refusal {
 
 impl Refusal {
     fn new(value: &Bound<'_, PyAny>, what: impl Into<String>) -> Self {
-        let (code, path) = (Code::InvalidArgument, Vec::new());
+        let code = Code::InvalidArgument;
+        let path = Vec::new();
         Refusal { path, code, what: what.into(), found: Some(type_name(value)) }
     }
 
@@ -344,8 +345,10 @@ fn epoch(py: Python<'_>) -> PyResult<&Bound<'_, PyDateTime>> {
 /// Converts a timestamp to a Python `datetime` in UTC.
 pub fn datetime(py: Python<'_>, time: Timestamp) -> PyResult<Bound<'_, PyAny>> {
     const DAY_US: i64 = 86_400_000_000;
-    let (days, rest) = (time.micros().div_euclid(DAY_US), time.micros().rem_euclid(DAY_US));
-    let (seconds, micros) = (rest / 1_000_000, rest % 1_000_000);
+    let days = time.micros().div_euclid(DAY_US);
+    let rest = time.micros().rem_euclid(DAY_US);
+    let seconds = rest / 1_000_000;
+    let micros = rest % 1_000_000;
     let since = PyDelta::new(py, days as i32, seconds as i32, micros as i32, false);
     since.and_then(|since| epoch(py)?.add(since)).map_err(|error| {
         if !error.is_instance_of::<PyOverflowError>(py) {

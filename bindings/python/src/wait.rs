@@ -190,7 +190,8 @@ pub fn until<T: Send>(
     mut look: impl FnMut(Duration) -> Option<T> + Send,
 ) -> PyResult<Option<T>> {
     static PAUSE: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
-    let (begun, timeout) = (Instant::now(), timeout.unwrap_or(Duration::MAX));
+    let begun = Instant::now();
+    let timeout = timeout.unwrap_or(Duration::MAX);
     let mut slice = if handles_signals(py)? { FIRST_LOOK } else { Duration::MAX };
     loop {
         let left = timeout.saturating_sub(begun.elapsed());

@@ -24,10 +24,11 @@ pub fn checked(options: &[u8], answer: &[u8]) -> Result<Vec<u8>> {
     };
     let expected =
         expected.with_form(options.history == Some(true), options.totals == Some(true))?;
-    let (keys, now_us) = (options.keys()?, options.now_ms.map(|ms| ms.saturating_mul(1000)));
+    let keys = options.keys()?;
+    let now_us = options.now_ms.map(|ms| ms.saturating_mul(1000));
     let until = options.complete_until.as_deref().map(Timestamp::parse).transpose()?;
-    let (collection, complete_until_us) =
-        (options.collection.as_deref(), until.map(|it| it.micros()));
+    let collection = options.collection.as_deref();
+    let complete_until_us = until.map(|it| it.micros());
     let reader = Reader { now_us, collection, complete_until_us, ..Reader::new(&keys) };
     let (verdict, assessment) = reader.answer(answer, expected)?;
     assessment.to_result()?;
@@ -41,7 +42,8 @@ fn encode(
     assessment: &Assessment,
     out: &mut Encoder<&mut Vec<u8>>,
 ) -> Written {
-    let (claim, found) = (&verdict.claim, &verdict.records);
+    let claim = &verdict.claim;
+    let found = &verdict.records;
     let records = found.iter().filter(|found| found.content.is_ok()).count() as u64;
     let sum = verdict.totals.zip(claim.definition.sum());
     out.array(20)?.str(&serde_json::json!(assessment).to_string())?;
@@ -71,7 +73,8 @@ fn encode(
     out.array(found.len() as u64 - records)?;
     for found in found {
         if let Err((erasure_seq, reason)) = &found.content {
-            let (seq, revision) = (found.leaf.seq, found.leaf.revision.unwrap_or(1));
+            let seq = found.leaf.seq;
+            let revision = found.leaf.revision.unwrap_or(1);
             out.encode((&found.key, seq, revision, erasure_seq, reason))?;
         }
     }

@@ -106,7 +106,8 @@ pub fn of(keys: &[u8], pages: &[u8], asked: &[u8], file: &[u8], now_us: i64) -> 
     });
     if matches!(given, Given::Fingerprint(_)) && !file.is_empty() && !is_html(file) {
         let why = "a fingerprint is enough only for an evidence file; give the key itself";
-        (report.key_error, given) = (Some(why.to_owned()), Given::Nothing);
+        report.key_error = Some(why.to_owned());
+        given = Given::Nothing;
     }
     report.given_keys = match &given {
         Given::Fingerprint(text) => vec![text.clone()],
@@ -242,8 +243,8 @@ impl Report {
         let records = vec![record(verdict, bytes)?];
         let signed =
             VerifiedCheckpoint::verify(&TlogProof::parse(&receipt.proof)?.checkpoint, keys)?;
-        let (anchor, fingerprints) =
-            (signed.checkpoint().clone(), fingerprints_of_signers(&signed, keys));
+        let anchor = signed.checkpoint().clone();
+        let fingerprints = fingerprints_of_signers(&signed, keys);
         self.show(Findings {
             records,
             anchor,
@@ -313,7 +314,8 @@ impl Report {
             replaces,
             origin: anchor.origin,
         });
-        (self.signers, self.records) = (fingerprints, records);
+        self.signers = fingerprints;
+        self.records = records;
     }
 
     fn conclude(&mut self, assessment: &Assessment) {

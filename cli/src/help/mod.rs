@@ -102,7 +102,8 @@ fn global_options(root: &Command) -> impl Iterator<Item = &Arg> {
 
 /// The text of `blockdb --help`. clap would list all commands under one heading.
 fn overview(root: &Command) -> StyledStr {
-    let (heading, literal) = (root.get_styles().get_header(), root.get_styles().get_literal());
+    let heading = root.get_styles().get_header();
+    let literal = root.get_styles().get_literal();
     let mut lines = vec![about(root), format!("{heading}Start here:{heading:#}\n{FIRST_STEPS}")];
     for (title, names) in HEADINGS {
         let mut commands = commands_of(root, names).peekable();
@@ -112,7 +113,8 @@ fn overview(root: &Command) -> StyledStr {
             lines.push(format!("{gap}{heading}{title}:{heading:#}"));
         }
         for command in commands {
-            let (name, about) = (command.get_name(), about(command));
+            let name = command.get_name();
+            let about = about(command);
             lines.push(format!("  {literal}{name:NAME_COLUMNS$}{literal:#}  {about}"));
         }
     }

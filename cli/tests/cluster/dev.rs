@@ -19,7 +19,8 @@ impl Dev {
     fn start(shell: &Shell, nodes: u16, port: u16) -> Dev {
         clusters::run_alone();
         let mut command = process::blockdb();
-        let (nodes, port) = (nodes.to_string(), port.to_string());
+        let nodes = nodes.to_string();
+        let port = port.to_string();
         command.args(["--db", "try", "dev", "--nodes", &nodes, "--port", &port]);
         command.current_dir(shell.path("")).stdout(Stdio::piped());
         let mut child = command.spawn().unwrap();

@@ -315,7 +315,8 @@ fn ordered(urls: &str, arguments: &[&str]) -> bool {
 /// Moves two collections from group to group. An order can fail, because nodes do.
 fn keep_moving(work: &Work, moved: &AtomicU64) {
     for turn in (0..).take_while(|_| work.goes_on()) {
-        let (name, to) = (["events", SHELVES[0]][turn % 2], (turn / 2 + 1) % 3);
+        let name = ["events", SHELVES[0]][turn % 2];
+        let to = (turn / 2 + 1) % 3;
         if ordered(&work.urls, &["move", name, "--to", &to.to_string(), "--no-wait"]) {
             moved.fetch_add(1, Ordering::Relaxed);
         }
@@ -333,7 +334,8 @@ fn run(test: &str, has_groups: bool) {
         return;
     }
     let usual = if std::env::var_os("BLOCKDB_FULL").is_some() { 20 } else { 5 };
-    let (faults, seed) = (variable("BLOCKDB_FAULTS", usual), variable("BLOCKDB_SEED", 1));
+    let faults = variable("BLOCKDB_FAULTS", usual);
+    let seed = variable("BLOCKDB_SEED", 1);
     let folder = tempfile::tempdir().unwrap();
     let (mut nodes, work) =
         found(folder.path(), |urls, key| Work::new(urls.to_owned(), key.to_owned()));
@@ -351,7 +353,8 @@ fn run(test: &str, has_groups: bool) {
     let mut counts = BTreeMap::<_, u64>::new();
     let moved = AtomicU64::new(0);
     std::thread::scope(|scope| {
-        let (work, state) = (&work, folder.path().join("state"));
+        let work = &work;
+        let state = folder.path().join("state");
         scope.spawn(move || work.prove(&state));
         for client in 1..=2 {
             scope.spawn(move || work.insert(client));

@@ -26,7 +26,8 @@ fn writes_continue_after_the_leader_is_killed_or_drained() {
         events.insert((key, doc! {})).unwrap();
         begun.elapsed()
     };
-    let (mut after_kills, mut after_drains) = (Vec::new(), Vec::new());
+    let mut after_kills = Vec::new();
+    let mut after_drains = Vec::new();
     for kill in 0..kills {
         write(format!("before-{kill}"));
         cluster.await_followers();
@@ -47,7 +48,8 @@ fn writes_continue_after_the_leader_is_killed_or_drained() {
     let report = |change: &str, mut times: Vec<Duration>| {
         times.sort();
         let at = |share: f64| times[((times.len() - 1) as f64 * share).round() as usize];
-        let (median, slow) = (at(0.5), at(0.99));
+        let median = at(0.5);
+        let slow = at(0.99);
         println!("first write after a {change}: median {median:?}, 99 of 100 {slow:?}");
         (median, slow)
     };

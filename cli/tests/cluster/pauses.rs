@@ -114,11 +114,13 @@ impl Writers {
         let acknowledged = Arc::<Mutex<Vec<Instant>>>::default();
         let running = Arc::new(());
         for node in 0..NODES {
-            let (system, acknowledged) = (system.clone(), acknowledged.clone());
+            let system = system.clone();
+            let acknowledged = acknowledged.clone();
             let running = Arc::downgrade(&running);
             std::thread::spawn(move || {
                 while running.strong_count() > 0 {
-                    let (system, acknowledged) = (system.clone(), acknowledged.clone());
+                    let system = system.clone();
+                    let acknowledged = acknowledged.clone();
                     std::thread::spawn(move || {
                         if system.write(node, NUMBER.fetch_add(1, Ordering::Relaxed)) {
                             acknowledged.lock().unwrap().push(Instant::now());
@@ -193,7 +195,8 @@ fn blockdb(folder: &Path) -> Arc<dyn System> {
 fn writes_go_on_while_one_node_of_a_real_cluster_is_in_trouble() {
     clusters::run_alone();
     let seconds = std::env::var("BLOCKDB_SECONDS").map_or(10, |text| text.parse().unwrap());
-    let (length, folder) = (Duration::from_secs(seconds), tempfile::tempdir().unwrap());
+    let length = Duration::from_secs(seconds);
+    let folder = tempfile::tempdir().unwrap();
     let mut columns = vec![("BlockDB", measure(&blockdb(folder.path()), length))];
     if let Some(program) = std::env::var_os("ETCD") {
         let etcd: Arc<dyn System> = Arc::new(Etcd::start(&program, folder.path(), &Links::new()));

@@ -33,7 +33,8 @@ fn every_node_answers_reads_with_data_as_new_as_they_ask_for() {
     let urls = cluster.urls();
     let connect = |reads: &str| events_at(&urls, reads);
     let writer = Db::connect(&cluster.urls()).unwrap().collection("events");
-    let (newest, session) = (connect("linearizable"), connect("session"));
+    let newest = connect("linearizable");
+    let session = connect("session");
     let rounds = if is_full() { 100 } else { 30 };
     for n in 0..rounds {
         writer.insert((format!("a-{n:03}"), doc! {})).unwrap();

@@ -152,6 +152,7 @@ fn a_follower_creates_an_administrator_after_the_token_was_lost() {
     wait::until("the node creates an administrator", || {
         cluster.log(node).contains("created an administrator")
     });
-    let (urls, file) = (cluster.urls(), format!("node-{node}/data/global_metadata/admin.token"));
+    let urls = cluster.urls();
+    let file = format!("node-{node}/data/global_metadata/admin.token");
     shell.ok(&format!("blockdb --db {urls} --token-file {file} token revoke lost"));
 }

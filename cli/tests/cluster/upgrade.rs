@@ -245,7 +245,8 @@ fn write_pairs(urls: &str, is_over: &AtomicBool) -> Vec<String> {
 #[ignore = "`cargo xtask upgrade REVISION` builds the earlier program"]
 fn nodes_of_an_earlier_build_and_of_this_one_run_in_one_cluster() {
     static IS_OVER: AtomicBool = AtomicBool::new(false);
-    let (mut mixed, mut written) = (Mixed::found(), 0);
+    let mut mixed = Mixed::found();
+    let mut written = 0;
     let mut archived = mixed.has_archive.then(|| Archived::fill(&mixed));
     let urls = mixed.urls();
     let writer = std::thread::spawn(move || write_pairs(&urls, &IS_OVER));

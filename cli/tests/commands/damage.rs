@@ -89,7 +89,8 @@ fn repair_corrects_one_wrong_bit_in_any_kind_of_page_of_an_encrypted_ledger() {
     let version = |page: &usize| {
         u64::from_le_bytes(original[page * PAGE_BYTES + 12..][..8].try_into().unwrap())
     };
-    let (slot, chunk) = ((1..5).max_by_key(version).unwrap() * PAGE_BYTES, 6 * PAGE_BYTES);
+    let slot = (1..5).max_by_key(version).unwrap() * PAGE_BYTES;
+    let chunk = 6 * PAGE_BYTES;
     // In a chunk: nonce, version, length, text and tag. In the newest slot: version, length and tag or text.
     let in_chunk = [3, 13, 21, 124, PAGE_BYTES - 1].map(|at| chunk + at);
     for offset in in_chunk.into_iter().chain([12, 21, 33].map(|at| slot + at)) {

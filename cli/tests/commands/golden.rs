@@ -75,7 +75,8 @@ impl Golden {
             listen: "127.0.0.1:0".to_owned(),
         };
         let witness = runtime.block_on(Witness::start(&options, &Host::real())).unwrap();
-        let (address, key) = (witness.address(), &witness.verifiers()[0]);
+        let address = witness.address();
+        let key = &witness.verifiers()[0];
         let ask = format!("blockdb witness ask --witness 'http://{address} {key}'");
         (witness, ask)
     }
@@ -129,8 +130,8 @@ fn an_encrypted_database_keeps_its_records_rules_and_erasures_also_after_a_resto
 fn the_backup_of_a_bucket_and_the_copy_of_a_monitor_are_restored() {
     for golden in archives() {
         let bucket = golden.0.path("bucket").display().to_string();
-        let (place, to) =
-            (Place::open(&bucket, &Default::default()).unwrap(), golden.0.path("fetched"));
+        let place = Place::open(&bucket, &Default::default()).unwrap();
+        let to = golden.0.path("fetched");
         block_on(|| backup::fetch(&place, &to)).unwrap();
         for backup in ["fetched", "copy"] {
             let db = format!("from-{backup}");

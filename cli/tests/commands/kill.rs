@@ -119,7 +119,9 @@ fn kill_imports() -> Duration {
     let mut dice = Dice::new(seed);
     let folder = tempfile::tempdir().expect("a temporary folder");
     let begun = Instant::now();
-    let (mut acknowledged, mut slowest, mut count) = (0, Duration::ZERO, 0);
+    let mut acknowledged = 0;
+    let mut slowest = Duration::ZERO;
+    let mut count = 0;
     while count < kills || seconds.is_some_and(|s| begun.elapsed() < Duration::from_secs(s)) {
         // Each database is used for ten kills.
         let db = folder.path().join(format!("db{}", count / 10));

@@ -53,7 +53,8 @@ fn another_process() {
         return;
     };
     let mut words = role.split(' ');
-    let (act, mut next) = (words.next().unwrap(), || words.next().unwrap().parse::<u64>().unwrap());
+    let act = words.next().unwrap();
+    let mut next = || words.next().unwrap().parse::<u64>().unwrap();
     let db = open(folder.as_ref());
     match act {
         "write" => write(&db, next(), next()),
@@ -121,7 +122,8 @@ fn start(folder: &Path, role: &str, number: u64, reports: &Sender<(u64, Option<u
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
-    let (lines, reports) = (BufReader::new(child.stdout.take().unwrap()).lines(), reports.clone());
+    let lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    let reports = reports.clone();
     std::thread::spawn(move || {
         for line in lines.map_while(std::io::Result::ok) {
             if let Some((_, report)) = line.split_once(REPORT) {
@@ -165,8 +167,12 @@ fn kill_owners(
     }
     // The feed has the number 0.
     let mut feed = start(folder, "watch 0 0", 0, &sender);
-    let (mut seen, mut running, mut acknowledged) = (Vec::new(), processes, 0);
-    let (mut killed, mut last_killed, mut complete) = (0, None, None);
+    let mut seen = Vec::new();
+    let mut running = processes;
+    let mut acknowledged = 0;
+    let mut killed = 0;
+    let mut last_killed = None;
+    let mut complete = None;
     let mut is_feed_killed = false;
     loop {
         let (number, report) = reports.recv_timeout(wait::TIMEOUT).expect("it goes on");
@@ -254,7 +260,9 @@ fn processes_lose_nothing_and_do_nothing_twice_when_their_owner_is_killed() {
     let (writers, seen) = kill_owners(&folder, sizes);
 
     let db = Db::open(&folder).unwrap();
-    let (mut found, mut seqs, mut counted) = (BTreeMap::<u64, Vec<u64>>::new(), Vec::new(), 0);
+    let mut found = BTreeMap::<u64, Vec<u64>>::new();
+    let mut seqs = Vec::new();
+    let mut counted = 0;
     for record in db.collection("events").changes(LogBound::Open, None).unwrap() {
         let record = record.unwrap();
         let n = field(&record, "n");

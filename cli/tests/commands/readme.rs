@@ -151,7 +151,8 @@ fn run(steps: &[Step], bash: Command, address: &str) {
     let mut parts = printed.split('\0');
     for step in steps {
         let Step { command, output: shown } = step;
-        let (output, status) = (parts.next().unwrap_or_default(), parts.next());
+        let output = parts.next().unwrap_or_default();
+        let status = parts.next();
         let errors = String::from_utf8_lossy(&ran.stderr);
         assert_eq!(status, Some(step.status()), "the exit status of {command}\n{output}{errors}");
         assert!(shows(output, shown), "{command}\nthe page shows:{shown}\nfound:\n{output}");

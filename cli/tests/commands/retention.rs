@@ -15,7 +15,8 @@ use crate::shell::Shell;
 
 /// A database whose collection `logs` has three records that are ten days old.
 fn with_old_records() -> Shell {
-    let (shell, real) = (Shell::new(), Host::real());
+    let shell = Shell::new();
+    let real = Host::real();
     let clock = Arc::new(SimClock::new(real.clock.wall_us() - 10 * 86_400_000_000));
     let host = Host { clock, background: Background::Manual, ..real };
     let db = Options::new().host(host).open(shell.path("data")).unwrap();

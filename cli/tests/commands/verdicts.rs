@@ -128,7 +128,8 @@ fn an_answer_ends_at_its_position_and_can_be_required_up_to_a_time() {
 
 #[test]
 fn a_result_that_is_complete_up_to_a_future_time_is_not_proven() {
-    let (shell, real) = (Shell::new(), Host::real());
+    let shell = Shell::new();
+    let real = Host::real();
     let clock = Arc::new(SimClock::new(real.clock.wall_us() + 20 * DAY_US));
     let db = Options::new()
         .host(Host { clock, background: Background::Manual, ..real })
@@ -188,7 +189,8 @@ fn the_checkpoints_in_the_file_of_an_auditor_need_no_option() {
 
 #[test]
 fn a_witness_that_has_not_signed_is_a_warning_or_prevents_success() {
-    let (shell, key) = (payments(), WitnessKey::from_seed("w1.example", &[7; 32]).unwrap());
+    let shell = payments();
+    let key = WitnessKey::from_seed("w1.example", &[7; 32]).unwrap();
     shell.write("witness.keys", key.verifiers().map(|key| format!("{key}\n")).concat());
     put(&shell, "data", "p-1", 17, 1000);
     put(&shell, "older", "p-1", 17, 10);
@@ -265,7 +267,8 @@ fn verify_does_not_succeed_for_records_that_were_added_without_the_signing_key()
 
 #[test]
 fn a_record_that_a_killed_process_has_added_is_not_called_signed_or_witnessed() {
-    let (shell, key) = (payments(), WitnessKey::from_seed("w1.example", &[7; 32]).unwrap());
+    let shell = payments();
+    let key = WitnessKey::from_seed("w1.example", &[7; 32]).unwrap();
     shell.write("witness.keys", key.verifiers().map(|key| format!("{key}\n")).concat());
     put(&shell, "data", "p-1", 17, 1000);
     cosign(&shell, &key);
@@ -290,9 +293,11 @@ fn an_answer_that_is_older_than_the_checkpoint_is_never_a_plain_success() {
 
 #[test]
 fn the_keys_that_a_database_lists_cannot_add_a_witness_or_a_rule() {
-    let (shell, key) = (payments(), WitnessKey::from_seed("w1.example", &[7; 32]).unwrap());
+    let shell = payments();
+    let key = WitnessKey::from_seed("w1.example", &[7; 32]).unwrap();
     shell.ok("blockdb key rotate --overlap-days 0");
-    let (own, note) = (shell.ok("blockdb verifier-key"), shell.ok("blockdb checkpoint pay"));
+    let own = shell.ok("blockdb verifier-key");
+    let note = shell.ok("blockdb checkpoint pay");
     VerifierKeys::require_only_logs(&own).unwrap();
     let [ed25519, ml_dsa] = key.verifiers().map(|key| key.to_string());
     let accept = format!("accept {}~2", note.lines().next().unwrap());
@@ -315,7 +320,8 @@ fn totals_say_what_they_cannot_count() {
 
 #[test]
 fn a_proof_for_a_reader_has_the_required_witness_or_is_not_written() {
-    let (shell, key) = (payments(), WitnessKey::from_seed("w1.example", &[7; 32]).unwrap());
+    let shell = payments();
+    let key = WitnessKey::from_seed("w1.example", &[7; 32]).unwrap();
     shell.write("witness.keys", key.verifiers().map(|key| format!("{key}\n")).concat());
     shell.ok("blockdb verifier-key --checkpoints --witness-keys witness.keys > auditor.key");
     for (make, file) in [

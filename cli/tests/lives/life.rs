@@ -98,8 +98,10 @@ impl Life {
         };
         let story = vec![format!("     begins with the master keys {masters:?}, and {archive:?}")];
         let (bucket, archive) = archive.map(|settings| (Bucket::default(), settings)).unzip();
-        let (disk, clock) = (SimDisk::new(), SimClock::new(START_US));
-        let (seed, archive) = (dice.bits(), archive.unwrap_or_default());
+        let disk = SimDisk::new();
+        let clock = SimClock::new(START_US);
+        let seed = dice.bits();
+        let archive = archive.unwrap_or_default();
         let site = sites::start(way, Machine { disk, clock, masters, seed, bucket, archive })?;
         let keys = site.db().verifier_key()?;
         Ok(Life {

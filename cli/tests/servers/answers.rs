@@ -112,13 +112,16 @@ fn a_token_that_may_only_prove_gets_answers_about_one_key_but_lists_no_records()
     };
     let is_denied = |ran: &Ran| ran.status == 1 && ran.stderr.contains("permission_denied");
     for question in ["p-1 --newest", "p-1 --history", r#"--filter '{"$key":"p-1"}'"#] {
-        let (allowed, denied) = (ask("prove", question), ask("read", question));
+        let allowed = ask("prove", question);
+        let denied = ask("read", question);
         assert!(allowed.status == 0 && is_denied(&denied), "{allowed:?} {denied:?}");
         assert_eq!(shell.json(CHECK, 0)[0]["count"], 1);
     }
-    let (totals, prefix) = (format!("{OF_ADA} --totals"), r#"--filter '{"$key":{"$prefix":"p"}}'"#);
+    let totals = format!("{OF_ADA} --totals");
+    let prefix = r#"--filter '{"$key":{"$prefix":"p"}}'"#;
     for question in [OF_ADA, &totals, prefix] {
-        let (allowed, denied) = (ask("both", question), ask("prove", question));
+        let allowed = ask("both", question);
+        let denied = ask("prove", question);
         assert!(allowed.status == 0 && is_denied(&denied), "{allowed:?} {denied:?}");
         assert_eq!(shell.json(CHECK, 0)[0]["count"], 2);
     }
@@ -228,14 +231,17 @@ fn a_record_that_the_copy_has_can_be_erased_right_after_a_statement() {
 /// Commits a statement whose index map leaves out the record `key`, and leaves its runs for the next process to answer from.
 pub fn state_without(shell: &Shell, key: &str) {
     let db = Db::open(shell.path("data")).unwrap();
-    let (payments, shard) = (db.collection("payments"), &db.database().shard);
+    let payments = db.collection("payments");
+    let shard = &db.database().shard;
     let omitted = Positions::from_iter([payments.get(key).unwrap().unwrap().seq]);
     payments.checkpoint().unwrap();
     let view = shard.snapshot().by_name("payments").unwrap().clone();
-    let (collection, end) = (&view.collection, view.end_seq);
+    let collection = &view.collection;
+    let end = view.end_seq;
     // The folder of the maps must not be read while it has these runs.
     payments.describe().unwrap();
-    let (mut maps, mut files) = (Vec::new(), Vec::new());
+    let mut maps = Vec::new();
+    let mut files = Vec::new();
     for definition in view.descriptor.maps().unwrap() {
         let builder = Builder::new(
             &collection.ledger,

@@ -24,7 +24,8 @@ fn with_variables(shell: &Shell, moto: &Moto) -> &'static str {
 #[test]
 #[ignore = "needs moto, which `cargo xtask test --only storage` installs"]
 fn init_tests_its_buckets_and_both_kinds_of_backups_there_are_verified_and_repaired() {
-    let (moto, runtime) = (Moto::start(), Runtime::new().unwrap());
+    let moto = Moto::start();
+    let runtime = Runtime::new().unwrap();
     for kind in ["direct", "copy"] {
         let shell = Shell::new();
         let blockdb = with_variables(&shell, &moto);
@@ -91,9 +92,11 @@ fn a_private_authority_is_trusted_if_the_variable_names_it() {
 #[test]
 #[ignore = "needs moto, which `cargo xtask test --only storage` installs"]
 fn the_region_that_a_service_names_is_kept_and_a_conflicting_upload_is_repeated() {
-    let (moto, runtime) = (Moto::start(), Runtime::new().unwrap());
+    let moto = Moto::start();
+    let runtime = Runtime::new().unwrap();
     let redirects = Arc::new(AtomicU32::new(0));
-    let (counted, uploads) = (redirects.clone(), AtomicU32::new(0));
+    let counted = redirects.clone();
+    let uploads = AtomicU32::new(0);
     runtime.block_on(async {
         let address = proxy(moto.options.endpoint.as_deref().unwrap(), move |request| {
             if !request.headers()["authorization"].to_str().unwrap().contains("/us-east-1/") {

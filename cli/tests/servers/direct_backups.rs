@@ -110,7 +110,8 @@ impl<'a> Site<'a> {
 
     /// Makes the database in `n1/data` the first node.
     fn found(&mut self) {
-        let (own, peer) = (&self.addresses[0], &self.addresses[3]);
+        let own = &self.addresses[0];
+        let peer = &self.addresses[3];
         self.ok("n1/data", &format!("cluster init --listen {own} --peer-listen {peer}"));
         self.start(1);
     }
@@ -213,10 +214,13 @@ fn kill_sender(
 #[test]
 #[ignore = "needs moto, which `cargo xtask test --only storage` installs"]
 fn leaders_send_a_backup_despite_kills_and_a_new_cluster_restores_its_groups() {
-    let (moto, master_key) = (Moto::start(), MasterKey::generate());
-    let (runtime, trap) = (tokio::runtime::Runtime::new().unwrap(), Arc::<Mutex<Trap>>::default());
+    let moto = Moto::start();
+    let master_key = MasterKey::generate();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let trap = Arc::<Mutex<Trap>>::default();
     let endpoints = [1, 2, 3].map(|node: u64| {
-        let (trap, target) = (trap.clone(), moto.options.endpoint.as_deref().unwrap());
+        let trap = trap.clone();
+        let target = moto.options.endpoint.as_deref().unwrap();
         let address = runtime.block_on(proxy(target, move |request| {
             trap.lock().unwrap().fault(node, request.method().as_str(), request.uri().path())
         }));
@@ -227,7 +231,8 @@ fn leaders_send_a_backup_despite_kills_and_a_new_cluster_restores_its_groups() {
     old.found();
     (2..=3).for_each(|node| old.start(node));
     old.await_groups(|status| status.groups[0].voters.len() == 3);
-    let (url, db) = (old.url(), Db::connect(&old.url()).unwrap());
+    let url = old.url();
+    let db = Db::connect(&old.url()).unwrap();
     old.ok(&url, "cluster add-groups 2");
     for (name, group) in [("a", 0), ("b", 1), ("c", 2), ("dropped", 1)] {
         let collection = db.create_collection(name, CollectionOptions::new()).unwrap();
@@ -267,7 +272,8 @@ fn leaders_send_a_backup_despite_kills_and_a_new_cluster_restores_its_groups() {
         Some(old.back_up().bytes).filter(|bytes| *bytes > 0).map_or(Ok(()), Err)
     });
     erase(&db, "c", "bob");
-    let (expected, erasures) = (counts(&db), db.erasures().unwrap());
+    let expected = counts(&db);
+    let erasures = db.erasures().unwrap();
     let record = db.collection("b").get("eve").unwrap();
 
     let mut new = Site::new(&moto, &endpoints, &master_key);

@@ -65,7 +65,8 @@ fn the_example_of_the_guide_works_and_shows_no_password() {
     ));
     postgres.authenticate(&["host all all 127.0.0.1/32 scram-sha-256"]);
     postgres.restart();
-    let (shell, url) = (Shell::new(), postgres.url_of(&format!("audit:{PASSWORD}"), "shop"));
+    let shell = Shell::new();
+    let url = postgres.url_of(&format!("audit:{PASSWORD}"), "shop");
     let commands = GUIDE.lines().filter_map(|line| line.strip_prefix("$ blockdb "));
     let commands: Vec<String> = commands.map(|line| line.replace(GUIDE_URL, &url)).collect();
     let [follow, history, compare, ..] = commands.as_slice() else { panic!("{commands:?}") };
@@ -177,7 +178,8 @@ fn each_transaction_of_pgbench_is_stored_once_and_whole_although_each_side_is_ki
          INSERT INTO pgbench_branches VALUES (1, 0); INSERT INTO pgbench_tellers SELECT generate_series(1, 10), 1, 0;
          INSERT INTO pgbench_accounts SELECT generate_series(1, 300), 1, 0",
     );
-    let (shell, url) = (Shell::new(), postgres.url());
+    let shell = Shell::new();
+    let url = postgres.url();
     shell.write("transfer.sql", TRANSFER);
     let bench = |postgres: &Postgres| {
         let mut command = postgres.command("pgbench");
@@ -269,7 +271,8 @@ fn each_transaction_of_pgbench_is_stored_once_and_whole_although_each_side_is_ki
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn reads_use_the_times_and_users_of_postgresql_and_notes_name_what_can_be_missing() {
-    let (postgres, shell) = (Postgres::start(), Shell::new());
+    let postgres = Postgres::start();
+    let shell = Shell::new();
     postgres.psql("CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 0)");
     let url = postgres.url();
     let follow = |options: &str| {

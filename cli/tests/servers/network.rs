@@ -307,7 +307,8 @@ fn a_renewal_without_the_key_of_the_authority_names_the_option_that_finds_it() {
     let shell = Shell::new();
     shell.ok("blockdb certs certs");
     shell.ok("mkdir safe && cp certs/ca.crt safe && mv certs/ca.key safe");
-    let (authority, first) = (shell.read("certs/ca.crt"), shell.read("certs/server.crt"));
+    let authority = shell.read("certs/ca.crt");
+    let first = shell.read("certs/server.crt");
     let refused = shell.run("blockdb certs certs --renew");
     assert!(refused.status != 0 && refused.stderr.contains("with --authority"), "{refused:?}");
     shell.ok("blockdb certs certs --renew --authority safe");
@@ -320,7 +321,8 @@ fn a_renewed_certificate_keeps_its_names() {
     let shell = Shell::new();
     let names = || blockdb_server::names_of("server.crt", &shell.read("certs/server.crt")).unwrap();
     shell.ok("blockdb certs certs --host db.example.com --host 10.0.0.5");
-    let (before, first) = (names(), shell.read("certs/server.crt"));
+    let before = names();
+    let first = shell.read("certs/server.crt");
     assert!(before.iter().any(|name| name == "db.example.com"), "{before:?}");
     shell.ok("blockdb certs certs --renew");
     assert_eq!(names(), before);

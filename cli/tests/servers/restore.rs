@@ -74,8 +74,8 @@ impl Bucket {
 
 /// Starts a bucket. Returns it, and the variables of a process that uses it.
 fn bucket() -> (Arc<Mutex<Bucket>>, Vec<(&'static str, String)>) {
-    let (listener, bucket) =
-        (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::<Mutex<Bucket>>::default());
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let bucket = Arc::<Mutex<Bucket>>::default();
     let variables = vec![
         ("AWS_ENDPOINT_URL_S3", format!("http://{}", listener.local_addr().unwrap())),
         ("AWS_ACCESS_KEY_ID", "key".to_owned()),
@@ -115,9 +115,12 @@ fn run(shell: &Shell, arguments: &str, variables: &[(&'static str, String)]) -> 
 #[test]
 fn a_restored_database_continues_the_scheduled_backups_of_its_original_only_if_a_setting_names_it()
 {
-    let ((_, variables), folder) = (bucket(), Shell::new());
+    let (_, variables) = bucket();
+    let folder = Shell::new();
     for place in [folder.path("backup").to_str().unwrap(), "s3://b/shop"] {
-        let (original, trial, heir) = (Shell::new(), Shell::new(), Shell::new());
+        let original = Shell::new();
+        let trial = Shell::new();
+        let heir = Shell::new();
         let restore =
             |shell: &Shell| assert!(run(shell, &format!("restore {place}"), &variables).0);
         let server = serve(&original, place, &variables);
@@ -169,7 +172,8 @@ fn a_backup_into_a_folder_that_a_restored_copy_has_continued_names_this_cause() 
 
 #[test]
 fn a_restore_from_a_bucket_removes_what_a_killed_one_has_left_and_names_the_bucket_and_the_state() {
-    let ((bucket, variables), shell) = (bucket(), Shell::new());
+    let (bucket, variables) = bucket();
+    let shell = Shell::new();
     let server = serve(&shell, "s3://b/shop", &variables);
     back_up(&server, "first").unwrap();
     back_up(&server, "second").unwrap();
@@ -204,7 +208,8 @@ fn a_restore_from_a_bucket_removes_what_a_killed_one_has_left_and_names_the_buck
 
 #[test]
 fn a_refused_restore_from_a_bucket_removes_only_the_folders_that_it_has_created() {
-    let ((_, variables), shell) = (bucket(), Shell::new());
+    let (_, variables) = bucket();
+    let shell = Shell::new();
     std::fs::create_dir(shell.path("old")).unwrap();
     for target in ["old", "old/shop", "old/new/inner/shop"] {
         let ran = run(&shell, &format!("--db {target} restore s3://b/shop"), &variables);
@@ -325,7 +330,8 @@ fn a_server_warns_of_backups_on_the_disk_of_its_database_but_not_of_those_in_a_b
 
 #[test]
 fn a_restore_names_a_damaged_object_and_does_not_advise_a_verification() {
-    let ((bucket, variables), shell) = (bucket(), Shell::new());
+    let (bucket, variables) = bucket();
+    let shell = Shell::new();
     let server = serve(&shell, "s3://b/shop", &variables);
     back_up(&server, "first").unwrap();
     server.terminate();

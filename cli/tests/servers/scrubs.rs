@@ -141,7 +141,8 @@ fn backups_with_erasures_at_the_same_time_cause_no_false_report() {
     let options = || Options::new().master_key(key.clone());
     let db = options().open(shell.path("data")).unwrap();
     let events = db.create_collection("events", Default::default()).unwrap();
-    let (dir, address) = (shell.path("nas"), shell.path("bucket"));
+    let dir = shell.path("nas");
+    let address = shell.path("bucket");
     let open =
         || BlockingBucket::open(address.to_str().unwrap(), &PlaceOptions::default()).unwrap();
     let erasure = EraseOptions { reason: "a request".into(), ..EraseOptions::default() };
@@ -223,7 +224,8 @@ fn a_server_reads_its_backup_repairs_it_and_raises_the_alert() {
 #[test]
 fn the_leader_of_another_group_supplies_the_blocks_for_a_repair() {
     let shell = Shell::new();
-    let (own, peer) = (ports::reserve_address(), ports::reserve_address());
+    let own = ports::reserve_address();
+    let peer = ports::reserve_address();
     shell.ok("blockdb create a && blockdb insert a '{}'");
     shell.ok(&format!("blockdb cluster init --listen {own} --peer-listen {peer}"));
     let server = Server::start(&shell.path(""), &own);

@@ -26,8 +26,10 @@ const LAST_KEY: &str = "last";
 /// Runs one client. It alternates between inserts without a key and new revisions of one key. Returns the number of
 /// acknowledged writes of each kind, and adds them to `acknowledged` meanwhile.
 fn write(db: &Db, client: u64, acknowledged: &AtomicU64, over: &AtomicBool) -> (u64, u64) {
-    let (events, counters) = (db.collection("events"), db.collection("counters"));
-    let (mut inserted, mut put) = (0, 0);
+    let events = db.collection("events");
+    let counters = db.collection("counters");
+    let mut inserted = 0;
+    let mut put = 0;
     while !over.load(Ordering::Relaxed) {
         events
             .insert(doc! { "client": client as i64, "n": inserted as i64 })
@@ -49,7 +51,8 @@ fn connect(url: &str) -> Db {
 
 #[test]
 fn clients_of_a_killed_server_lose_nothing_and_do_nothing_twice() {
-    let (kills, clients) = (variable("BLOCKDB_KILLS", 8), variable("BLOCKDB_CLIENTS", 32));
+    let kills = variable("BLOCKDB_KILLS", 8);
+    let clients = variable("BLOCKDB_CLIENTS", 32);
     let mut dice = Dice::new(variable("BLOCKDB_SEED", 1));
     let folder = tempfile::tempdir().unwrap();
     let address = ports::reserve_address();

@@ -130,9 +130,12 @@ fn write(db: &Db, written: &AtomicU64, is_over: &AtomicBool) {
 #[test]
 #[ignore = "needs moto, which `cargo xtask test --only storage` installs"]
 fn reported_backups_and_published_checkpoints_survive_faults_and_kills() {
-    let (kills, seed) = (variable("BLOCKDB_KILLS", 5), variable("BLOCKDB_SEED", 1));
+    let kills = variable("BLOCKDB_KILLS", 5);
+    let seed = variable("BLOCKDB_SEED", 1);
     println!("repeat: BLOCKDB_SEED={seed} BLOCKDB_KILLS={kills} cargo xtask test --only storage");
-    let (mut dice, moto, shell) = (Dice::new(seed), Moto::start(), Shell::new());
+    let mut dice = Dice::new(seed);
+    let moto = Moto::start();
+    let shell = Shell::new();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let faults = Arc::new(Mutex::new(Faults {
         dice: Dice::new(seed + 1),
@@ -140,13 +143,14 @@ fn reported_backups_and_published_checkpoints_survive_faults_and_kills() {
         held: None,
         failures: HashMap::new(),
     }));
-    let (next, direct) = (faults.clone(), moto.options.endpoint.as_deref().unwrap());
+    let next = faults.clone();
+    let direct = moto.options.endpoint.as_deref().unwrap();
     let address = runtime.block_on(proxy(direct, move |request| {
         next.lock().unwrap().next(format!("{} {}", request.method(), request.uri()))
     }));
     let endpoint = format!("http://{address}");
-    let (with_faults, without) =
-        (environment(&moto.options, &endpoint), environment(&moto.options, direct));
+    let with_faults = environment(&moto.options, &endpoint);
+    let without = environment(&moto.options, direct);
     let copy = shell.path("copy");
     let settings = format!(
         "[backup]\nplace = {BACKUPS:?}\nschedule = \"1m\"\ncopy = {copy:?}\n\
@@ -164,7 +168,8 @@ fn reported_backups_and_published_checkpoints_survive_faults_and_kills() {
     let events = db.create_collection("events", CollectionOptions::new()).unwrap();
     let others = db.collection("_system").count().unwrap();
 
-    let (written, is_over) = (AtomicU64::new(1), AtomicBool::new(false));
+    let written = AtomicU64::new(1);
+    let is_over = AtomicBool::new(false);
     // Makes a backup, and returns how many records of `events` it has.
     let back_up = || -> Result<u64> {
         let before = written.load(Ordering::Relaxed);

@@ -102,7 +102,8 @@ fn cut(mut call: Call) -> (Vec<u8>, i32) {
 /// Lists the files whose names have an ending, as in `find copy -name '*.key'`.
 fn find(mut call: Call) -> (Vec<u8>, i32) {
     let ending = call.value("-name").unwrap().trim_start_matches('*').to_owned();
-    let (mut found, mut folders) = (Vec::new(), call.words);
+    let mut found = Vec::new();
+    let mut folders = call.words;
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(call.folder.join(&folder)).unwrap() {
             let entry = entry.unwrap();
@@ -119,7 +120,8 @@ fn grep(mut call: Call) -> (Vec<u8>, i32) {
     if patterns.is_empty() {
         patterns.push(call.words.remove(0));
     }
-    let (pattern, input) = (Regex::new(&patterns.join("|")).unwrap(), call.input());
+    let pattern = Regex::new(&patterns.join("|")).unwrap();
+    let input = call.input();
     let found: Vec<&str> = match only {
         true => pattern.find_iter(&input).map(|found| found.as_str()).collect(),
         false => input.lines().filter(|line| pattern.is_match(line) != inverts).collect(),

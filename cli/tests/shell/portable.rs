@@ -47,7 +47,8 @@ impl ShellCommand for Builtin {
     fn execute(&self, context: ShellCommandContext) -> FutureExecuteResult {
         let ShellCommandContext { args, state, stdin, mut stdout, .. } = context;
         let words = args.into_iter().map(|word| word.into_string().unwrap()).collect();
-        let (filter, call) = (self.0, Call { words, folder: state.cwd().clone(), stdin });
+        let filter = self.0;
+        let call = Call { words, folder: state.cwd().clone(), stdin };
         // Another thread reads the input, because this one runs the other commands of the pipe.
         Box::pin(async move {
             let running = tokio::task::spawn_blocking(move || {

@@ -173,7 +173,8 @@ fn texts_come_back_unchanged_from_a_table() {
     let mut dice = Dice::new(3);
     let lines = (0..COUNT).map(|id| {
         // Spaces around a text, and texts like numbers, depend on the declared type.
-        let (name, note) = (format!("{}.", text(&mut dice)), format!("{}.", text(&mut dice)));
+        let name = format!("{}.", text(&mut dice));
+        let note = format!("{}.", text(&mut dice));
         format!("{}\n", json!({ "id": format!("k{id}"), "name": name, "=note": note }))
     });
     shell.write("documents", lines.collect::<String>());

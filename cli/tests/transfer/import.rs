@@ -128,7 +128,8 @@ fn an_export_can_begin_and_end_at_a_sequence_number_or_a_time() {
         value.as_str().map_or_else(|| value.to_string(), str::to_owned)
     };
     for field in ["seq", "timestamp"] {
-        let (after, until) = (text(0, field), text(2, field));
+        let after = text(0, field);
+        let until = text(2, field);
         let part = shell.ok(&format!("blockdb export events --after {after} --until {until}"));
         assert_eq!(objects(&part), records[1..=2], "by {field}");
         let rest = shell.ok(&format!("blockdb export events --after {until}"));

@@ -333,7 +333,8 @@ impl<'a> Manager<'a> {
 
     pub fn prepare_token(&self, new: &NewToken) -> Result<(String, StoredToken)> {
         check_name(&new.name)?;
-        let (table, now_us) = (self.table()?, self.now_us());
+        let table = self.table()?;
+        let now_us = self.now_us();
         if table.by_name().get(new.name.as_str()).is_some_and(|token| token.is_valid(now_us)) {
             return Err(Error::invalid(format!(
                 "there is a token {:?} already; revoke it first, or choose another name",

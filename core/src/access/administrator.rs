@@ -51,7 +51,8 @@ fn unused(manager: &Manager<'_>) -> Result<NewToken> {
 /// Replaces the file with the token. Returns its path.
 pub(crate) fn write_file(database: &Database, token: &str) -> Result<PathBuf> {
     let env = &database.shard.env;
-    let (path, vfs) = (file_in(&env.dir), &*env.host.vfs);
+    let path = file_in(&env.dir);
+    let vfs = &*env.host.vfs;
     let write = || {
         found(vfs.unlink(&path))?;
         let file = vfs.create(&path, true)?;

@@ -216,7 +216,8 @@ impl AuditLog {
     /// Stores an event of this node, or one received from another node of the cluster.
     pub fn store(&self, event: Document, user: Option<&str>) -> Result<()> {
         self.database.check_writable()?;
-        let (view, shard) = (self.view()?, &self.database.shard);
+        let view = self.view()?;
+        let shard = &self.database.shard;
         let env = &shard.env;
         let key = env.keys.next(env.times.now_us(), &*env.host.random).to_string();
         let item = Item { key, document: event };
@@ -231,7 +232,8 @@ impl AuditLog {
     pub fn note_once(&self, event: &Event<'_>) -> Result<bool> {
         // The event must not count as recorded if the operation runs again on another thread.
         quick::check()?;
-        let (document, now_us) = (event.to_document()?, self.now_us());
+        let document = event.to_document()?;
+        let now_us = self.now_us();
         let earlier = {
             let mut repeats = self.repeats.lock();
             let earlier = repeats.note(event, &document, now_us)?;

@@ -55,8 +55,10 @@ impl Served {
 
     fn login(&self, token: &str) -> Db {
         let principal = self.registry.authenticate(token).unwrap();
-        let (audit, audited_reads) = (self.audit.clone(), [Pattern::parse("pay.*").unwrap()]);
-        let (registry, audited_reads) = (self.registry.clone(), audited_reads.into());
+        let audit = self.audit.clone();
+        let audited_reads = [Pattern::parse("pay.*").unwrap()];
+        let registry = self.registry.clone();
+        let audited_reads = audited_reads.into();
         let guard =
             Guard { principal, registry, from: None, audit, audited_reads, is_judged_again: false };
         self.db.guarded(&Arc::new(guard))
@@ -263,7 +265,8 @@ fn a_tenant_stays_below_its_prefix_and_its_limits() {
 
     // Changing other limits does not change the prefix.
     let tenant = |prefix: Option<&str>, bytes_max| {
-        let (name, prefix) = ("shop".to_owned(), prefix.map(str::to_owned));
+        let name = "shop".to_owned();
+        let prefix = prefix.map(str::to_owned);
         AccessRequest::SetTenant(NewTenant { name, prefix, bytes_max, ..Default::default() })
     };
     served.db.manage_access(&tenant(Some("store."), None)).unwrap();

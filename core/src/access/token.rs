@@ -21,10 +21,12 @@ pub fn is_token(text: &str) -> bool {
 
 /// Creates a token. Returns its text, its id and the hash of its secret.
 pub(super) fn make(random: &dyn Random) -> (String, TokenId, String) {
-    let (mut id, mut secret) = ([0; ID_DIGITS / 2], [0; SECRET_DIGITS / 2]);
+    let mut id = [0; ID_DIGITS / 2];
+    let mut secret = [0; SECRET_DIGITS / 2];
     random.fill(&mut id);
     random.fill(&mut secret);
-    let (id, secret) = (hex(&id), hex(&secret));
+    let id = hex(&id);
+    let secret = hex(&secret);
     (format!("{PREFIX}{id}_{secret}"), TokenId(id), hash(&secret))
 }
 

@@ -134,7 +134,8 @@ impl CheckedAnswer {
     /// The result of a check that [`proof::answer`](crate::proof::answer) has made. Its assessment is empty.
     pub fn of(verdict: AnswerVerdict) -> CheckedAnswer {
         let AnswerVerdict { claim, collection, checkpoint, totals, .. } = verdict;
-        let (mut records, mut erased_revisions) = (Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut erased_revisions = Vec::new();
         for found in verdict.records {
             match record_of(&collection, found) {
                 Ok(record) => records.push(record),

@@ -12,7 +12,8 @@ pub use crate::api::operation::{Facts as Operation, On};
 /// `repair` are for the process that has the files.
 pub const OPERATIONS: &[Operation] = &{
     let mut listed = [operation::ALL[0].facts; COUNT];
-    let (mut count, mut at) = (0, 0);
+    let mut count = 0;
+    let mut at = 0;
     while at < operation::ALL.len() {
         if operation::ALL[at].facts.is_listed {
             listed[count] = operation::ALL[at].facts;
@@ -24,7 +25,8 @@ pub const OPERATIONS: &[Operation] = &{
 };
 
 const COUNT: usize = {
-    let (mut count, mut at) = (0, 0);
+    let mut count = 0;
+    let mut at = 0;
     while at < operation::ALL.len() {
         count += operation::ALL[at].facts.is_listed as usize;
         at += 1;

@@ -96,13 +96,15 @@ impl Collection {
 
     /// Releases a legal hold. Fails with `precondition_failed` and their number if records would then expire at once.
     pub fn release(&self, hold: &str) -> Result<()> {
-        let (collection, hold) = (self.name().to_owned(), hold.to_owned());
+        let collection = self.name().to_owned();
+        let hold = hold.to_owned();
         self.perform(&ReleaseHold { collection, hold, confirm: false })
     }
 
     /// Releases a legal hold, even if records then expire at once.
     pub fn release_confirmed(&self, hold: &str) -> Result<()> {
-        let (collection, hold) = (self.name().to_owned(), hold.to_owned());
+        let collection = self.name().to_owned();
+        let hold = hold.to_owned();
         self.perform(&ReleaseHold { collection, hold, confirm: true })
     }
 

@@ -69,7 +69,8 @@ impl Pauses {
 
     /// Notes that the source returns a pause.
     pub fn note_pause(&mut self) {
-        (self.count, self.since_us) = (0, None);
+        self.count = 0;
+        self.since_us = None;
     }
 
     /// How long the source may wait for its next item before it has to pause. `None` if it can wait for ever, because

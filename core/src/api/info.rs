@@ -243,7 +243,8 @@ impl SettingsInfo {
 
 impl CollectionInfo {
     pub(crate) fn of(view: &View) -> Self {
-        let (descriptor, settings) = (&view.descriptor, &view.descriptor.settings);
+        let descriptor = &view.descriptor;
+        let settings = &view.descriptor.settings;
         let position = view.collection.ledger.position();
         // A damaged collection must be described, too. The reader has noted the damage, and health checks report it.
         let last_changed_us = view.last_changed_us().unwrap_or_default();

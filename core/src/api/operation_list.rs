@@ -280,7 +280,8 @@ impl OperationList {
             }
         };
         let commit = commit.expect("commit returns its info if it is asked to");
-        let (mut written, mut read) = (commit.records, progress.read.into_iter());
+        let mut written = commit.records;
+        let mut read = progress.read.into_iter();
         written.reverse();
         let results = self.operations.iter().map(|operation| match read.next().flatten() {
             Some(record) => OperationResult::Read(record),

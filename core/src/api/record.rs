@@ -145,7 +145,8 @@ impl Record {
             actor: self.actor.as_deref(),
             transaction: self.transaction.as_deref().map(TransactionId::Shown),
         };
-        let (seq, time_us) = (self.seq, self.timestamp.micros());
+        let seq = self.seq;
+        let time_us = self.timestamp.micros();
         Encoded { key: &self.key, seq, time_us, provenance, document: &self.document }
     }
 

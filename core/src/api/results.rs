@@ -120,7 +120,9 @@ pub struct BulkError {
 impl BulkError {
     /// The item at `index`, which `error` has rejected.
     pub fn new(index: u64, error: &Error) -> Self {
-        let (code, reason, detail) = (error.code(), error.reason(), error.detail().to_owned());
+        let code = error.code();
+        let reason = error.reason();
+        let detail = error.detail().to_owned();
         BulkError { index, code, reason, detail }
     }
 

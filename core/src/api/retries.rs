@@ -34,13 +34,15 @@ pub struct Pace {
 impl Pace {
     /// The clock and random source of an embedded database.
     pub fn of(host: &Host) -> Self {
-        let (clock, random) = (host.clock.clone(), host.random.clone());
+        let clock = host.clock.clone();
+        let random = host.random.clone();
         Pace { clock, random, background: host.background }
     }
 
     /// The clock and random source of the operating system, for clients of a server.
     pub fn real() -> Self {
-        let (clock, random) = (Arc::new(RealClock::new()), Arc::new(RealRandom::new()));
+        let clock = Arc::new(RealClock::new());
+        let random = Arc::new(RealRandom::new());
         Pace { clock, random, background: Background::Threads }
     }
 

@@ -87,7 +87,8 @@ impl Watch {
     /// Waits for the next event, at most for `timeout`. Returns it with the following events that are available,
     /// which are up to 256. The result is empty where [`Watch::next_within`] returns `None`.
     pub fn page(&mut self, timeout: Duration) -> Result<Vec<Event>> {
-        let (mut page, mut bytes) = (Vec::new(), 0);
+        let mut page = Vec::new();
+        let mut bytes = 0;
         let mut next = self.next_within(timeout)?;
         while let Some(event) = next {
             bytes += event.record.document.len_bytes();

@@ -168,7 +168,8 @@ fn require(collection: &Collection, keys: &VerifierKeys, witnessed: u64, size: u
     if witnessed >= size {
         return Ok(());
     }
-    let (name, required) = (collection.name(), keys.witnesses_min());
+    let name = collection.name();
+    let required = keys.witnesses_min();
     let detail = format!(
         "the required witnesses ({required}) have signed {witnessed} of the {size} entries of {name:?}; they sign new \
          records within seconds, so try again; if this lasts, they are not asked or they refuse this history"

@@ -242,7 +242,8 @@ impl<C: GroupTypes, W: Waiting> Agreement for Consensus<C, W> {
 
     fn covered(&self, index: u64) {
         let upto = self.last_unneeded().min(index);
-        let (node, log) = (self.node.clone(), self.log.clone());
+        let node = self.node.clone();
+        let log = self.log.clone();
         self.waiting.run_later(async move {
             // These calls only fail if the node has stopped. The next restart point repeats them.
             if node.trigger().snapshot().await.is_err() || upto == 0 {
@@ -325,7 +326,8 @@ where
     if log.orders_erasure() {
         shard.erasure.note_due();
     }
-    let (erasing, suspended) = (Mutex::default(), Arc::<Notify>::default());
+    let erasing = Mutex::default();
+    let suspended = Arc::<Notify>::default();
     let agreement = Consensus {
         node: node.clone(),
         log,

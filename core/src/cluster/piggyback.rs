@@ -132,7 +132,8 @@ pub(super) struct Piggybacking<C: GroupTypes, N> {
 
 impl<C: GroupTypes, N> Piggybacking<C, N> {
     fn with<P>(&self, target: NodeId, peer: P) -> Piggyback<C, P> {
-        let (announced, leases) = (self.announced.clone(), self.leases.clone());
+        let announced = self.announced.clone();
+        let leases = self.leases.clone();
         Piggyback { target, peer, answer_within: self.answer_within, announced, leases }
     }
 }

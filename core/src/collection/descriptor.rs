@@ -175,7 +175,8 @@ impl Hold {
             Some(Value::Object(filter)) => Some(filter.clone()),
             Some(_) => return Err(malformed("filter")),
         };
-        let (name, set_us) = (text(object, "name")?.to_owned(), time(object, "set_at")?);
+        let name = text(object, "name")?.to_owned();
+        let set_us = time(object, "set_at")?;
         Ok(Hold { name, keys, seqs, filter, set_us })
     }
 }

@@ -239,7 +239,8 @@ impl Settings {
                     "time_format and time_zone need the setting time_field",
                 ));
             }
-            (next.time_format, next.time_zone) = (None, None);
+            next.time_format = None;
+            next.time_zone = None;
         }
         Ok(next)
     }

@@ -99,7 +99,8 @@ impl Options {
         if self.is_in_memory && settings != ArchiveSettings::default() {
             return Err(Error::invalid("a database in memory cannot have an archive"));
         }
-        let (memory_bytes, stores) = (self.tuning.memory_bytes, self.stores.clone());
+        let memory_bytes = self.tuning.memory_bytes;
+        let stores = self.stores.clone();
         Ok(Arc::new(Archive::new(&self.host, dir, memory_bytes, settings, stores)))
     }
 }
@@ -129,12 +130,14 @@ impl Database {
 impl ArchiveManager<'_> {
     /// Tells the archive which copy of the database this is. Only group 0 knows it.
     pub(super) fn note_identity(&self) {
-        let (state, env) = (self.shard.snapshot(), &self.shard.env);
+        let state = self.shard.snapshot();
+        let env = &self.shard.env;
         if self.scope.parent.is_some() {
             return;
         }
         let system = &state.collections[&state.system];
-        let (lineage, incarnation) = (system.descriptor.lineage(), system.descriptor.incarnation());
+        let lineage = system.descriptor.lineage();
+        let incarnation = system.descriptor.incarnation();
         let created_us = match lineage {
             // If the leaf is damaged, the age of the folder proves nothing.
             1 => self
@@ -144,7 +147,8 @@ impl ArchiveManager<'_> {
                 .map(|leaf| leaf.time_us),
             restored_ms => Some(restored_ms as i64 * 1000),
         };
-        let (database, is_replica) = (env.root_id.to_string(), self.shard.is_replica());
+        let database = env.root_id.to_string();
+        let is_replica = self.shard.is_replica();
         let can_be_late = is_replica || env.beside_writer;
         env.archive.set_identity(Identity {
             database,
@@ -169,7 +173,8 @@ impl ArchiveManager<'_> {
     /// in the background. `progress` is called after each segment.
     pub fn move_due(&self, progress: &mut dyn FnMut()) -> Result<()> {
         self.scope.check_writable()?;
-        let (shard, mut waits) = (self.shard, 0);
+        let shard = self.shard;
+        let mut waits = 0;
         shard.write_blocks()?;
         loop {
             let seen = shard.env.progress.seen();

@@ -72,7 +72,8 @@ impl Workers {
     /// started, writes are disabled.
     pub fn start_later(workers: &Arc<Mutex<Workers>>, shard: &Arc<Shard>, durability: Durability) {
         // The shard must not keep itself.
-        let (later, of) = (Arc::downgrade(workers), Arc::downgrade(shard));
+        let later = Arc::downgrade(workers);
+        let of = Arc::downgrade(shard);
         let start = Resumable::new(move || {
             let (Some(workers), Some(shard)) = (later.upgrade(), of.upgrade()) else { return };
             let mut workers = workers.lock();

@@ -29,7 +29,9 @@ pub(super) fn check_minimum(before_days: u64, next: &Settings, is_confirmed: boo
 
 /// Fails if the descriptor `next` lets records of `view` expire at once, or hides records under a legal hold.
 pub(super) fn check_harmless(view: &View, next: &Descriptor, shard: &Shard) -> Result<()> {
-    let (before, name, now_us) = (&*view.descriptor, &next.name, latest_time_us(shard));
+    let before = &*view.descriptor;
+    let name = &next.name;
+    let now_us = latest_time_us(shard);
     let changed = View { descriptor: next.clone().into(), ..view.clone() };
     let due = |view: &View| Retention::agreed(view, shard, now_us)?.due(0).map(|it| it.records);
     let days = next.settings.retain_max_days;

@@ -137,7 +137,8 @@ fn exists(descriptor: &Descriptor, fault: &str) -> Error {
 fn check_settings(current: &Descriptor, options: &CollectionOptions) -> Result<()> {
     let has = &current.settings;
     let wanted = options.settings()?;
-    let (has_stored, wanted_stored) = (has.to_object(), wanted.to_object());
+    let has_stored = has.to_object();
+    let wanted_stored = wanted.to_object();
     let is_different = |key: &&str| match *key {
         "provable" => has.provable != wanted.provable,
         "time_field" => has.time_field != wanted.time_field,

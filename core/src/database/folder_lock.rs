@@ -85,7 +85,8 @@ fn take_lock_and_tell(
 
 /// Takes the lock of the folder. Waits for another process as long as the options allow.
 pub(crate) fn wait_for_lock(dir: &Path, options: &Options) -> Result<Box<dyn VfsLock>> {
-    let (host, wait_ms) = (&options.host, options.wait_ms);
+    let host = &options.host;
+    let wait_ms = options.wait_ms;
     let deadline_us = host.clock.monotonic_us().saturating_add(wait_ms.saturating_mul(1000));
     let more = announcement(options);
     // A repair and a node of a cluster cannot share a folder, so they get the advice of a command that cannot.

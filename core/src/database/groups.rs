@@ -288,7 +288,8 @@ impl Database {
             found.unwrap_or_else(|| of_name(LogName::of(log_name).name)).shard.env.group
         };
         let total: u64 = groups.iter().map(|group| group.leaves_in_blocks()).sum();
-        let (mut report, mut before) = (VerifyReport::default(), 0);
+        let mut report = VerifyReport::default();
+        let mut before = 0;
         for &group in &groups {
             if report.interrupted.is_some() {
                 let number = group.shard.env.group;

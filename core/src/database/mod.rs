@@ -127,7 +127,8 @@ impl Database {
         assert_eq!(opened.lock.is_none(), options.read_only, "exactly the writer locks the folder");
         let sharing = opened.crew.map(|crew| Options { crew: Some(crew), ..options.clone() });
         let options = sharing.as_ref().unwrap_or(options);
-        let (clock, background) = (options.host.clock.clone(), options.host.background);
+        let clock = options.host.clock.clone();
+        let background = options.host.background;
         let locks = LockManager::new(clock, background);
         // The sealer does not run yet. Later it holds this lock while it writes the blocks of replayed records.
         let groups = opened.shard.sealer.lock().groups.clone();

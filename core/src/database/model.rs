@@ -79,7 +79,9 @@ impl Database {
         // Check existing records while writes and other administrative operations continue. Records
         // that arrive meanwhile are checked below.
         let view = self.shard.snapshot().by_name(name)?.clone();
-        let (id, mut seen_seq, changes) = (view.collection.id, 0, changes_of(&view));
+        let id = view.collection.id;
+        let mut seen_seq = 0;
+        let changes = changes_of(&view);
         let is_known = |old: &SchemaVersion| old.source == *source;
         if !changes.is_empty() && !view.descriptor.schema.as_ref().is_some_and(is_known) {
             supervision::begin_long_work()?;
@@ -260,7 +262,10 @@ impl Database {
 /// The progress of `index`.
 pub fn progress_of(view: &View, index: &IndexDescriptor) -> IndexProgress {
     let running = view.collection.index(index.id);
-    let (mut built, mut entries, mut bytes, mut uses) = (0.0, 0, 0, 0);
+    let mut built = 0.0;
+    let mut entries = 0;
+    let mut bytes = 0;
+    let mut uses = 0;
     if let Some(running) = &running {
         let tables = running.tables.load();
         let built_seq = running.built_seq.load(std::sync::atomic::Ordering::Acquire);

@@ -90,7 +90,8 @@ impl RecoveryReport {
 
     /// The warning about the removed end of the log, if anything was removed.
     pub(super) fn cut_warning(&self, read_only: bool) -> Option<String> {
-        let (file, offset) = (self.log_file.as_ref()?, self.log_offset?);
+        let file = self.log_file.as_ref()?;
+        let offset = self.log_offset?;
         let place = format!("{file} at byte {offset}");
         let done = if read_only { "left out" } else { "cut off" };
         let bytes = self.log_bytes_cut;

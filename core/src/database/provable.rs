@@ -38,10 +38,8 @@ impl Database {
             self.shard.readers().refuse_prepared(collection.id, name)?;
             let view = self.shard.snapshot().view_of(&collection, name)?.clone();
             if let Some(index) = check_records(&view, index_name, sum, &mut seen)? {
-                let (body, mut descriptor) = (
-                    Document::from_value(&index.to_object())?,
-                    Descriptor::clone(&view.descriptor),
-                );
+                let body = Document::from_value(&index.to_object())?;
+                let mut descriptor = Descriptor::clone(&view.descriptor);
                 descriptor.settings.provable = true;
                 descriptor
                     .indexes

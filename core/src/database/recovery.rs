@@ -178,7 +178,8 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<Opened> {
 
 /// Completes the opening after the log has been applied.
 pub(super) fn finish(shard: &Shard, report: &mut RecoveryReport) -> Result<()> {
-    let (env, last_commit_us) = (&shard.env, shard.snapshot().last_time_us);
+    let env = &shard.env;
+    let last_commit_us = shard.snapshot().last_time_us;
     env.keys.continue_after(last_commit_us);
     assert!(shard.opening.is_running(), "an opening is completed once");
     shard.opening.end();
@@ -271,7 +272,8 @@ fn made_of_copy(dir: &Path, copied: Copied, read_only: bool) -> Result<RepairSco
 /// on it stores a new one.
 fn sync_names(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
     let restart = RestartPoint::path(dir, SHARD);
-    let (collections, registry) = (dir.join("collections"), dir.join("global_metadata"));
+    let collections = dir.join("collections");
+    let registry = dir.join("global_metadata");
     for folder in [restart.parent().unwrap_or(dir), &collections, &registry] {
         vfs.sync_dir(folder).during("sync folder", folder)?;
     }

@@ -154,7 +154,8 @@ mod tests {
     #[test]
     fn content_behaves_like_a_growing_and_shrinking_vector() {
         let mut dice = Dice::new(1);
-        let (mut content, mut model) = (Content::default(), Vec::new());
+        let mut content = Content::default();
+        let mut model = Vec::new();
         for round in 0..2_000 {
             let offset = dice.below(20_000) as usize;
             if dice.chance(1, 4) {

@@ -75,7 +75,8 @@ impl Damages {
             }
             // A file that is damaged again is listed once.
             found.retain(|damage| damage.file != file);
-            let (file, what) = (file.to_owned(), error.detail().to_owned());
+            let file = file.to_owned();
+            let what = error.detail().to_owned();
             found.push(Damage { file, offset, what, is_repaired: false });
         }
         self.is_new.store(true, Ordering::Release);
@@ -150,7 +151,8 @@ mod tests {
     #[test]
     fn each_damaged_file_is_taken_once_until_it_is_repaired_and_damaged_again() {
         let damages = Damages::default();
-        let (first, second) = (Path::new("a/1"), Path::new("a/2"));
+        let first = Path::new("a/1");
+        let second = Path::new("a/2");
         damages.note(&Error::new(Code::Corrupt, "no file is known"));
         damages.note(&Error::storage("read", first, std::io::Error::other("not damage")));
         assert_eq!(damages.take_new(), None);

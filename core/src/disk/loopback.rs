@@ -36,7 +36,8 @@ pub fn listen(dir: &Path, random: &dyn Random) -> io::Result<(TcpListener, Secre
 /// Connects to the process that listens for the folder `dir`.
 pub fn connect(dir: &Path) -> io::Result<(TcpStream, Secret)> {
     // A process that has just created the file may not have written it yet. This looks like a missing owner.
-    let (mut port, mut secret) = ([0; 2], Secret::default());
+    let mut port = [0; 2];
+    let mut secret = Secret::default();
     let file = RealVfs.open(&dir.join(NAME), Access::Read)?;
     file.read_exact_at(&mut port, 0)?;
     file.read_exact_at(secret.bytes_mut(), 2)?;

@@ -71,7 +71,9 @@ impl FilePool {
     /// Creates a pool for about `capacity` handles (at least one) on files of `vfs`.
     pub fn new(vfs: Arc<dyn Vfs>, capacity: usize) -> Self {
         let capacity = capacity.max(1);
-        let (state, opened, damages) = (Mutex::default(), Condvar::new(), Damages::default());
+        let state = Mutex::default();
+        let opened = Condvar::new();
+        let damages = Damages::default();
         FilePool { vfs, capacity, shared: None, state, opened, damages, archive: OnceLock::new() }
     }
 

@@ -145,7 +145,8 @@ mod tests {
     #[test]
     fn lines_that_are_appended_after_a_replacement_are_durable_only_if_its_folder_is_synced() {
         let contents = |synced| {
-            let (disk, path) = (disk(), Path::new("d/f"));
+            let disk = disk();
+            let path = Path::new("d/f");
             Replacement::of(path).synced(synced).write(&disk, b"new").unwrap();
             let file = disk.open(path, crate::disk::Access::ReadWrite).unwrap();
             file.write_all_at(b" line", 3).and_then(|()| file.sync_data()).unwrap();

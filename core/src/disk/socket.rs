@@ -42,7 +42,8 @@ pub fn listen(dir: &Path, is_private: bool) -> io::Result<UnixListener> {
 /// Gives `socket` the user, the group and the mode of `lock`, as far as this process may. It calls `lchown` only where that is
 /// necessary, because the sandbox of a service can end the process for it.
 fn copy_rights(lock: &Path, socket: &Path, is_private: bool) -> io::Result<()> {
-    let (wanted, found) = (rustix::fs::stat(lock)?, rustix::fs::lstat(socket)?);
+    let wanted = rustix::fs::stat(lock)?;
+    let found = rustix::fs::lstat(socket)?;
     let allowed = if is_private {
         0o600
     } else if found.st_gid == wanted.st_gid || lchown(socket, None, Some(wanted.st_gid)).is_ok() {

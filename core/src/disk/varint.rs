@@ -106,7 +106,8 @@ mod tests {
 
     /// Returns the first number and its length, after checking that both ways to read it agree.
     fn read(bytes: &[u8]) -> Option<(u64, usize)> {
-        let (mut at, mut rest) = (0, bytes);
+        let mut at = 0;
+        let mut rest = bytes;
         let got = get(bytes, &mut at).map(|value| (value, at));
         assert_eq!(take(&mut rest).map(|value| (value, bytes.len() - rest.len())), got);
         got

@@ -40,7 +40,8 @@ fn failed(error: impl ToString) -> Error {
 
 impl<C: GroupTypes, N: RaftNetworkFactory<C>, W> RaftLead<C, N, W> {
     async fn apply(&self, change: Change) -> Result<()> {
-        let (one, stays) = (|id| BTreeSet::from([id]), matches!(change, Change::Demote(_)));
+        let one = |id| BTreeSet::from([id]);
+        let stays = matches!(change, Change::Demote(_));
         let change = match change {
             Change::HandOver(to) => {
                 return self.node.trigger().transfer_leader(to).await.map_err(failed);
@@ -70,7 +71,8 @@ impl<C: GroupTypes, N: RaftNetworkFactory<C>, W> RaftLead<C, N, W> {
 
     fn known_members(&self) -> Members {
         let metrics = self.node.metrics().borrow_watched().clone();
-        let (membership, last) = (&metrics.membership_config, metrics.last_log_index.unwrap_or(0));
+        let membership = &metrics.membership_config;
+        let last = metrics.last_log_index.unwrap_or(0);
         let voters: BTreeSet<ReplicaId> = membership.voter_ids().collect();
         // It must also have answered one of the last heartbeats.
         let heard_within = Duration::from_millis(self.node.config().election_timeout_max.max(1000));

@@ -14,7 +14,8 @@ pub fn gather(
     now_us: impl Fn() -> u64,
     waiting: impl Fn() -> usize,
 ) {
-    let (mut arrived, mut tries) = (waiting(), 0);
+    let mut arrived = waiting();
+    let mut tries = 0;
     if arrived >= expected {
         return;
     }
@@ -24,7 +25,8 @@ pub fn gather(
         tries += 1;
         let now = waiting();
         if now > arrived {
-            (arrived, tries) = (now, 0);
+            arrived = now;
+            tries = 0;
         }
     }
 }

@@ -39,7 +39,8 @@ pub(crate) const fn listed(name: &str) -> &str {
 
 /// Whether a line of the list begins with `name` and a space.
 const fn is_listed(name: &str) -> bool {
-    let (list, name) = (LIST.as_bytes(), name.as_bytes());
+    let list = LIST.as_bytes();
+    let name = name.as_bytes();
     let mut line = 0;
     while line + name.len() < list.len() {
         let mut same = 0;

@@ -96,7 +96,8 @@ impl SigningCommand {
             // A program need not read all of its input.
             std::thread::Builder::new().spawn(move || stdin.write_all(&input))?;
         }
-        let (stdout, stderr) = (listen(child.stdout.take())?, listen(child.stderr.take())?);
+        let stdout = listen(child.stdout.take())?;
+        let stderr = listen(child.stderr.take())?;
         let Some(answer) = hear(&stdout, left()) else { return Ok(None) };
         let Some(complaint) = hear(&stderr, left()) else { return Ok(None) };
         loop {

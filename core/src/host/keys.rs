@@ -80,7 +80,8 @@ mod tests {
 
     #[test]
     fn keys_of_one_instant_sort_in_the_order_they_were_made() {
-        let (source, random) = (KeySource::default(), SimRandom::new(1));
+        let source = KeySource::default();
+        let random = SimRandom::new(1);
         let clock = SimClock::new(START_US);
         // More than the 4,096 fractions of a millisecond: the rest carries into the next one.
         let keys: Vec<Uuid> = (0..10_000).map(|_| source.next(clock.wall_us(), &random)).collect();
@@ -100,7 +101,8 @@ mod tests {
 
     #[test]
     fn keys_keep_ascending_when_the_clock_is_set_back() {
-        let (source, random) = (KeySource::default(), SimRandom::new(2));
+        let source = KeySource::default();
+        let random = SimRandom::new(2);
         let clock = SimClock::new(START_US);
         let mut keys = Vec::new();
         for step_us in [0, 1, 400, -3_600_000_000, 5, -START_US * 2, 7] {
@@ -127,7 +129,8 @@ mod tests {
     #[test]
     fn threads_get_different_keys_each_in_ascending_order() {
         let source = KeySource::default();
-        let (clock, random) = (SimClock::new(START_US), SimRandom::new(4));
+        let clock = SimClock::new(START_US);
+        let random = SimRandom::new(4);
         let draw = || (0..5_000).map(|_| source.next(clock.wall_us(), &random)).collect::<Vec<_>>();
         let mut all = std::thread::scope(|scope| {
             let threads: Vec<_> = (0..4).map(|_| scope.spawn(draw)).collect();

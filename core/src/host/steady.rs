@@ -63,7 +63,8 @@ impl SteadyClock {
     /// The current reading as a line for [`SteadyClock::resume`]. `None` if no later one could be compared with it.
     pub fn saved(&self) -> Option<String> {
         self.now_us();
-        let (boot_id, last) = (self.clock.boot_id()?, self.last.lock());
+        let boot_id = self.clock.boot_id()?;
+        let last = self.last.lock();
         Some(format!("{boot_id} {:020} {:020}\n", last.time_us, last.elapsed_us))
     }
 
@@ -92,7 +93,8 @@ impl SteadyClock {
 
     fn jump(&self, last: &mut Reading, offset_us: i64) {
         last.time_us = self.clock.wall_us().saturating_add(offset_us);
-        (last.elapsed_us, last.offset_us) = (self.clock.elapsed_us(), offset_us);
+        last.elapsed_us = self.clock.elapsed_us();
+        last.offset_us = offset_us;
     }
 
     /// Microseconds since the Unix epoch. By itself, it goes back by [`CLOCK_STEP_MS_MAX`] at most.

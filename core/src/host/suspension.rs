@@ -82,7 +82,8 @@ impl Resumable {
 
     /// Like [`Resumable::new`], which has [`Patience::Short`].
     pub fn with_patience(patience: Patience, wake: impl Fn() + Send + Sync + 'static) -> Arc<Self> {
-        let (wake, is_cancelled) = (Box::new(wake), Arc::default());
+        let wake = Box::new(wake);
+        let is_cancelled = Arc::default();
         Arc::new(Resumable { wake, patience, is_cancelled, state: Mutex::default() })
     }
 
@@ -133,7 +134,8 @@ impl Resumable {
     /// Begins a wait of at most `limit`. The operation returns this error immediately.
     pub(crate) fn suspend(&self, limit: Option<Duration>) -> Error {
         let mut state = self.state.lock();
-        (state.is_suspended, state.limit) = (true, limit);
+        state.is_suspended = true;
+        state.limit = limit;
         Error::new(Code::Internal, "the call waits without a thread, and has to run again")
     }
 }

@@ -94,7 +94,8 @@ impl<'a> Hosted<'a> {
 
     /// Returns its current state. This takes no lock.
     pub fn status(self) -> HostedStatus {
-        let (env, state) = (self.env(), self.0.shard.current());
+        let env = self.env();
+        let state = self.0.shard.current();
         HostedStatus {
             id: env.database_id,
             group: env.group,
@@ -151,7 +152,8 @@ impl<'a> Hosted<'a> {
         before: Option<FolderVersion>,
     ) -> Result<(bool, Option<FolderVersion>)> {
         let env = self.env();
-        let (vfs, lock) = (&*env.host.vfs, env.dir.join("LOCK"));
+        let vfs = &*env.host.vfs;
+        let lock = env.dir.join("LOCK");
         let has_writer = vfs
             .is_locked(&lock)
             .map_err(|error| Error::storage("look at the lock", &lock, error))?;

@@ -56,10 +56,8 @@ fn add(mut sum: CollectionStats, view: &View) -> CollectionStats {
     sum.validation_accepted += accepted;
     sum.validation_rejected += rejected;
     for operation in Counted::ALL {
-        let (all, own) = (
-            sum.operations.entry(operation.as_str().to_owned()).or_default(),
-            view.collection.operations.of(operation),
-        );
+        let all = sum.operations.entry(operation.as_str().to_owned()).or_default();
+        let own = view.collection.operations.of(operation);
         all.count += own.count;
         all.total_us += own.total_us;
     }

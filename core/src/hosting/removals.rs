@@ -33,8 +33,8 @@ pub fn removals_of(database: &Database, name: &str, key: Option<&str>) -> Result
         if key.is_some() && !seqs.clone().any(|seq| (leaf.first..=leaf.last).contains(&seq)) {
             continue;
         }
-        let (mut erasure, stored) =
-            (view.collection.erasure_at(leaf.seq)?, view.collection.read_leaf(leaf.seq)?);
+        let mut erasure = view.collection.erasure_at(leaf.seq)?;
+        let stored = view.collection.read_leaf(leaf.seq)?;
         if key.is_some() {
             erasure.records = seqs.filter(|it| erasure.positions.contains(*it)).count() as u64;
         }
@@ -81,7 +81,8 @@ mod tests {
         let database = db.database();
         database.eraser().expire(true, &None).unwrap();
         let view = database.shard.snapshot().by_name("kept").unwrap().clone();
-        let (all, reason) = (Chosen::Revisions(ErasedRevisions::All), "older than 7 days");
+        let all = Chosen::Revisions(ErasedRevisions::All);
+        let reason = "older than 7 days";
         erase(&database.shard, &database.locks, &view, &["a"], all, reason, Caller::default())
             .unwrap();
 

@@ -88,7 +88,8 @@ impl CollectionSnapshot {
         if let TileContent::Hashes { level } = content {
             return ledger.tiles().tile(level, first, count);
         }
-        let (mut bundle, mut leaf_bytes) = (Vec::new(), Vec::new());
+        let mut bundle = Vec::new();
+        let mut leaf_bytes = Vec::new();
         let mut found = 0;
         for leaf in ledger.iter(first, true).take(count as usize) {
             leaf_bytes.clear();

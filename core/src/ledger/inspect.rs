@@ -50,7 +50,8 @@ impl Inspection {
     /// Hashes the leaves, which have these entries. Returns the positions of the leaves whose
     /// documents do not match the commitment in the leaf frame. Their hashes are those of the frame.
     fn hash_leaves(&mut self, entries: &[Entry], collection: [u8; 16]) -> Vec<usize> {
-        let (mut encoded, mut hashes) = (LeafBatch::default(), Vec::with_capacity(LEAVES_AT_ONCE));
+        let mut encoded = LeafBatch::default();
+        let mut hashes = Vec::with_capacity(LEAVES_AT_ONCE);
         let mut differing = Vec::new();
         for (leaves, entries) in
             self.leaves.chunks(LEAVES_AT_ONCE).zip(entries.chunks(LEAVES_AT_ONCE))

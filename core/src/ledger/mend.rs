@@ -118,8 +118,10 @@ impl Mending<'_> {
             (false, trailer) => trailer.map(|trailer| trailer.footer_offset),
         };
         let stop = limit.unwrap_or(self.window.file_bytes());
-        let (mut index, mut last) = (SparseIndex::default(), None::<BlockHead>);
-        let (mut offset, mut is_whole) = (HEADER_BYTES as u64, true);
+        let mut index = SparseIndex::default();
+        let mut last = None::<BlockHead>;
+        let mut offset = HEADER_BYTES as u64;
+        let mut is_whole = true;
         while offset < stop {
             let rest = self.window.file_bytes().saturating_sub(offset);
             if limit.is_none() && rest == footer_bytes(index.len()) {
@@ -218,7 +220,8 @@ impl Mending<'_> {
             let window = Window::new(self.store.existing(path)?, path.to_owned(), STREAM_BYTES)?;
             let mut window = window.patched(patch);
             let head = window.head(offset, stop)?;
-            let (header, collection) = (head.header(), self.store.collection());
+            let header = head.header();
+            let collection = self.store.collection();
             if head.hash() != header.hash(collection, header.first_seq + header.count) {
                 return Ok(false);
             }

@@ -141,13 +141,15 @@ impl Ledger {
     ) -> Ledger {
         options.frame_bytes = options.frame_bytes.clamp(1, FRAME_BYTES_MAX);
         let store = Store::new(pool, cache, dir, collection, options, position);
-        let (sealer, early_sync_failed) = (Mutex::new(None), Mutex::new(false));
+        let sealer = Mutex::new(None);
+        let early_sync_failed = Mutex::new(false);
         Ledger { store: Arc::new(store), sealer, early_sync_failed }
     }
 
     /// Another handle for reading the same files, with everything that this one knows of them.
     pub fn for_reading(&self) -> Ledger {
-        let (sealer, early_sync_failed) = (Mutex::new(None), Mutex::new(false));
+        let sealer = Mutex::new(None);
+        let early_sync_failed = Mutex::new(false);
         Ledger { store: self.store.clone(), sealer, early_sync_failed }
     }
 

@@ -101,10 +101,11 @@ impl Store {
         position: LedgerPosition,
     ) -> Store {
         let view = View::at(position, &cache, 0);
-        let (epoch, rows_id) =
-            (AtomicU64::new(view.epoch), AtomicU64::new(cache.new_file_id(Kind::Records)));
+        let epoch = AtomicU64::new(view.epoch);
+        let rows_id = AtomicU64::new(cache.new_file_id(Kind::Records));
         let tiles_file_id = AtomicU64::new(cache.new_file_id(Kind::Tiles));
-        let (view, appender) = (ArcSwap::from_pointee(view), Mutex::default());
+        let view = ArcSwap::from_pointee(view);
+        let appender = Mutex::default();
         let compression = AtomicU8::new(options.compression as u8);
         Store {
             pool,
@@ -179,7 +180,8 @@ impl Store {
 
     /// Publishes `view`. The caller must hold the appender.
     pub fn publish(&self, view: View, _appender: &mut Appender) {
-        let (epoch, before) = (view.epoch, self.epoch());
+        let epoch = view.epoch;
+        let before = self.epoch();
         assert!(epoch == before || epoch == before + 1, "a view follows from the current one");
         assert_eq!(view.segment_count(), view.end.segment, "a view ends in its last segment");
         self.view.store(Arc::new(view));

@@ -107,7 +107,9 @@ impl View {
     /// Adds a whole segment with these leaves after the finished ones.
     pub fn add_finished(&mut self, segment: Segment, tally: &Tally) {
         let Trailer { footer_offset, first_block, blocks, end_seq, head, .. } = segment.trailer;
-        (self.end.segment, self.end.offset, self.end.segment_raw_bytes) = (segment.number, 0, 0);
+        self.end.segment = segment.number;
+        self.end.offset = 0;
+        self.end.segment_raw_bytes = 0;
         self.advance(end_seq, head, footer_offset, tally);
         self.end.blocks = first_block + blocks;
         self.finish(segment);

@@ -195,7 +195,8 @@ impl Folder {
         generation: u64,
         fill: impl FnOnce(&dyn VfsFile) -> Result<()>,
     ) -> Result<()> {
-        let (new, path) = (self.dir.join(NEW_NAME), self.segment_path(generation));
+        let new = self.dir.join(NEW_NAME);
+        let path = self.segment_path(generation);
         let file = self.create(&new).during("create", &new)?;
         let filled = fill(&*file).and_then(|()| self.gate.sync(&*file, &new));
         if let Err(error) = filled {
@@ -230,7 +231,8 @@ impl Folder {
                 if self.syncs_each_group {
                     file.expect_syncs();
                 }
-                let (end, synced) = (first, first);
+                let end = first;
+                let synced = first;
                 // The cache contains the first zeros, or old data of a recycled file.
                 let has_cached_units = true;
                 let fill_bytes = FILL_BYTES_MIN;

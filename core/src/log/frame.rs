@@ -321,7 +321,8 @@ pub(super) fn stamp(
     watermark: u64,
     cipher: Option<(&SegmentCipher, Vec<Nonce>)>,
 ) {
-    let (mut rest, mut offset) = (group, start.offset);
+    let mut rest = group;
+    let mut offset = start.offset;
     let (cipher, nonces) = cipher.unzip();
     let mut nonces = nonces.into_iter().flatten();
     while let Some(bytes) = rest.first_chunk::<FRAME_HEADER_BYTES>() {
@@ -345,7 +346,9 @@ pub(super) fn stamp(
 pub(super) fn ender(kind: FrameKind, start: Position, watermark: u64) -> Vec<u8> {
     let plain_end = start.offset + FRAME_HEADER_BYTES as u64;
     let payload_bytes = if plain_end.is_multiple_of(SECTOR_BYTES) { ALIGN_BYTES } else { 0 };
-    let (request_id, txn, apply_version) = (&[][..], [0; 16], 1);
+    let request_id = &[][..];
+    let txn = [0; 16];
+    let apply_version = 1;
     let meta = FrameMeta { shard: 0, kind, term: 0, index: 0, request_id, txn, apply_version };
     let mut bytes = Vec::new();
     let payload = &[0; ALIGN_BYTES][..payload_bytes];

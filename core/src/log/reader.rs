@@ -59,7 +59,8 @@ pub struct FrameReader {
 impl FrameReader {
     /// Creates a reader for the log of a database in `dir` that opens files through `pool`.
     pub fn new(pool: Arc<FilePool>, dir: &Path, database_id: [u8; 16]) -> Self {
-        let (ciphers, recycling) = (Mutex::default(), RwLock::new(()));
+        let ciphers = Mutex::default();
+        let recycling = RwLock::new(());
         FrameReader { pool, dir: dir.to_owned(), database_id, ciphers, recycling }
     }
 
@@ -159,7 +160,8 @@ impl Reading<'_> {
 fn span(places: &[FramePlace]) -> usize {
     let first = places[0];
     let joins = |pair: &[FramePlace]| {
-        let (before, next) = (pair[0], pair[1]);
+        let before = pair[0];
+        let next = pair[1];
         next.start.generation == first.start.generation
             && next.start.offset >= before.end()
             && next.start.offset - before.end() <= GAP_BYTES_MAX

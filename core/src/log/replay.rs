@@ -131,7 +131,8 @@ fn walk(
     recovered: &mut Recovered,
 ) -> Result<Stop> {
     let mut at = window.first_frame;
-    (recovered.first_frame, recovered.watermark) = (at, at);
+    recovered.first_frame = at;
+    recovered.watermark = at;
     loop {
         let (frame, watermark) = match frame_at(window, at)? {
             Ok(found) => found,

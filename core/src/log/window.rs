@@ -40,15 +40,19 @@ impl Window {
         let file = vfs.open(&path, Access::Read).during("open", &path)?;
         let header = file_header(database_id, generation);
         let beginning = Beginning::read(&header, &*file, vfs, &path)?;
-        let (first_frame, cipher) = (beginning.first_frame(), beginning.cipher);
+        let first_frame = beginning.first_frame();
+        let cipher = beginning.cipher;
         let size = file.size().during("size", &path)?;
-        let (start, bytes) = (0, Vec::new());
+        let start = 0;
+        let bytes = Vec::new();
         Ok(Window { file, path, generation, size, first_frame, cipher, start, bytes })
     }
 
     /// Opens a second window on the same segment.
     pub fn another(&self) -> Self {
-        let (file, path, cipher) = (self.file.clone(), self.path.clone(), self.cipher.clone());
+        let file = self.file.clone();
+        let path = self.path.clone();
+        let cipher = self.cipher.clone();
         Window { file, path, cipher, bytes: Vec::new(), ..*self }
     }
 

@@ -72,7 +72,8 @@ impl<'a> Builder<'a> {
             .collect();
         let key = of_map().next().map_or_else(|| self.first_key(), |run| Ok(run.footer.key))?;
         // Each level has the results of merges of the level below it.
-        let (mut levels, mut first): (Vec<Vec<Input>>, _) = (vec![Vec::new()], seqs.start);
+        let mut levels: Vec<Vec<Input>> = vec![Vec::new()];
+        let mut first = seqs.start;
         while first < seqs.end {
             let here = usable.iter().filter(|run| run.seqs().start == first);
             let input = match here.max_by_key(|run| (run.seqs().end, run.erased)) {
@@ -127,8 +128,8 @@ impl<'a> Builder<'a> {
             batch: Batch::default(),
             reach: u64::MAX,
         };
-        let (mut leaves, mut end) =
-            (self.ledger.iter(seqs.start, !self.definition.is_of_keys()), seqs.start);
+        let mut leaves = self.ledger.iter(seqs.start, !self.definition.is_of_keys());
+        let mut end = seqs.start;
         while end < seqs.end && piece.batch.bytes.len() < PIECE_BYTES {
             if (end - seqs.start).is_multiple_of(STEP) {
                 self.cancel.check()?;
@@ -204,7 +205,8 @@ impl<'a> Builder<'a> {
     fn entries_left(&self, run: &Run) -> Result<u64> {
         let mut left = run.footer.count - 2;
         if run.compare_erased(self.erased).is_lt() {
-            let (mut scan, mut done) = (Scan::new(run)?, 0_u64);
+            let mut scan = Scan::new(run)?;
+            let mut done = 0_u64;
             while scan.advance()? {
                 left -= u64::from(self.is_erased(scan.get().1));
                 done += 1;
@@ -247,7 +249,8 @@ struct Piece<'a> {
 
 impl Piece<'_> {
     fn add(&mut self, leaf: &StoredLeaf) -> Result<()> {
-        let (seq, is_of_keys) = (leaf.seq, self.builder.definition.is_of_keys());
+        let seq = leaf.seq;
+        let is_of_keys = self.builder.definition.is_of_keys();
         if let Some(key) = leaf.key.as_deref().filter(|_| is_of_keys && !leaf.is_key_in_body) {
             return self.add_key(key, Facts { seq, ..Facts::default() });
         }
@@ -290,7 +293,8 @@ impl Piece<'_> {
         if definition.is_of_keys() {
             return self.add_key(key, facts);
         }
-        let (document, start) = (DocumentRef::from_trusted(body), self.batch.bytes.len());
+        let document = DocumentRef::from_trusted(body);
+        let start = self.batch.bytes.len();
         let put = definition.put_value(document, leaf.actor.as_deref(), &mut self.batch.bytes);
         let amount = put.and_then(|()| definition.amount(document));
         let amount =

@@ -99,7 +99,8 @@ impl Batch {
                 facts.blind = facts.blind.map(|_| secret_of(blind));
                 hashes::chain_end(&secret_of(blind), facts.seq, facts.by)
             });
-            let (mut chains, mut open) = (hash_all(ends), Vec::from_iter(0..items.len()));
+            let mut chains = hash_all(ends);
+            let mut open = Vec::from_iter(0..items.len());
             for done in 0.. {
                 open.retain(|at| items[*at].0.len() > done);
                 if open.is_empty() {

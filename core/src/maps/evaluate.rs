@@ -42,7 +42,8 @@ impl Expected {
     /// Checks an answer against `checkpoint`, which is that of its head, and which the caller has verified.
     pub fn of(answer: &Answer, checkpoint: &Checkpoint) -> Result<Expected> {
         let mut checker = Checker::new(&answer.head, checkpoint)?;
-        let (window, mut records) = (checker.rest().clone(), Vec::new());
+        let window = checker.rest().clone();
+        let mut records = Vec::new();
         for page in &answer.pages {
             records.extend(checker.page(page)?);
         }
@@ -51,12 +52,14 @@ impl Expected {
 
     /// Compares the answer with the documents that `ledger` has now.
     pub fn compare(&self, ledger: &Ledger, cancel: &dyn Cancel) -> Result<Comparison> {
-        let (question, definition) = (&self.claim.question, &self.claim.definition);
+        let question = &self.claim.question;
+        let definition = &self.claim.definition;
         let end = self.claim.statement.end.min(question.as_of_seq.map_or(u64::MAX, |seq| seq + 1));
         let shown: BTreeSet<u64> = self.records.iter().map(|record| record.leaf.seq).collect();
         let had_document = self.records.iter().filter(|record| record.content.is_ok());
         let had_document: BTreeSet<u64> = had_document.map(|record| record.leaf.seq).collect();
-        let (mut matches, mut found) = (BTreeMap::new(), Comparison::default());
+        let mut matches = BTreeMap::new();
+        let mut found = Comparison::default();
         let mut ended = None;
         for leaf in ledger.iter(0, true).take(end as usize) {
             let leaf = leaf?;
@@ -83,8 +86,9 @@ impl Expected {
         if let Some((field, is_set)) = ended.filter(|it| question.counts_ended(&it.0))
             && (is_set || is_set_again(ledger, end, &field)?)
         {
-            let (path, mut reader, mut seqs) =
-                (FieldPath::parse(&field)?, ledger.reader(), Vec::new());
+            let path = FieldPath::parse(&field)?;
+            let mut reader = ledger.reader();
+            let mut seqs = Vec::new();
             for seq in matches.keys() {
                 if let Some(Slot::Live { body, .. }) = reader.read(*seq)?.map(|leaf| leaf.slot)
                     && !Reached::in_document(DocumentRef::from_trusted(&body), &path)?.is_missing()
@@ -161,7 +165,8 @@ fn entry_of(definition: &Definition, leaf: &StoredLeaf) -> Option<(Bound, Amount
         return Some((Bound { bytes, seq: leaf.seq }, Amount::default()));
     }
     let Slot::Live { body, .. } = &leaf.slot else { return None };
-    let (document, mut bytes) = (DocumentRef::from_trusted(body), Vec::new());
+    let document = DocumentRef::from_trusted(body);
+    let mut bytes = Vec::new();
     definition.put_value(document, leaf.actor.as_deref(), &mut bytes).ok()?;
     Some((Bound { bytes, seq: leaf.seq }, definition.amount(document).ok()?))
 }

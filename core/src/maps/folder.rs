@@ -77,7 +77,8 @@ impl Folder {
     /// Returns the runs that belong to `ledger`. Call this before the first run is built. Damaged files are noted for health reports.
     /// Runs of other leaves are left out too: a power loss or a recovery has shortened the log since.
     pub fn load(&self, ledger: &Ledger) -> Result<Vec<Arc<Run>>> {
-        let (tiles, mut runs) = (ledger.tiles(), Vec::new());
+        let tiles = ledger.tiles();
+        let mut runs = Vec::new();
         for run in self.open_all()? {
             let own = run.and_then(|run| {
                 let end = run.seqs().end;

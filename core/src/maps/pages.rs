@@ -108,7 +108,9 @@ pub fn put_entries(
 
 /// Replaces `batch` by the entries of a page. Returns the totals before them.
 pub fn take_entries(mut from: &[u8], definition: &Definition, batch: &mut Batch) -> Option<Totals> {
-    let (from, mut before, mut last) = (&mut from, Totals::default(), 0..0);
+    let from = &mut from;
+    let mut before = Totals::default();
+    let mut last = 0..0;
     if !definition.is_of_keys() {
         before =
             Totals { count: u64::from_le_bytes(take(from)?), sum: Sum::from_bytes(&take(from)?) };
@@ -120,7 +122,8 @@ pub fn take_entries(mut from: &[u8], definition: &Definition, batch: &mut Batch)
         batch.bytes.extend_from_within(last.start..last.start + shared);
         batch.bytes.extend_from_slice(take_bytes(from)?);
         last = start..batch.bytes.len();
-        let (seq, marked) = (varint::take(from)?, varint::take(from)?);
+        let seq = varint::take(from)?;
+        let marked = varint::take(from)?;
         let mut facts = Facts { seq, by: marked >> 1, ..Facts::default() };
         if marked & 1 == 1 {
             facts.blind = Some(take(from)?);
@@ -148,7 +151,8 @@ pub fn put_child(child: &Child, out: &mut Vec<u8>) {
 /// Reads the next child.
 pub fn take_child(from: &mut &[u8]) -> Option<Child> {
     let first = Bound { bytes: take_bytes(from)?.to_vec(), seq: varint::take(from)? };
-    let (start, length) = (varint::take(from)?, varint::take(from)?);
+    let start = varint::take(from)?;
+    let length = varint::take(from)?;
     let end = start.checked_add(length).filter(|_| length <= PAGE_BYTES_MAX as u64)?;
     Some(Child { first, place: start..end, hash: take(from)? })
 }

@@ -213,9 +213,12 @@ impl MapProver<'_> {
     }
 
     fn show_run(&self, reader: &Reader<'_>, window: &Range<Bound>) -> Result<ShownRun> {
-        let (footer, form) = (&reader.run.footer, self.question.form);
-        let (first, end) = (reader.rank(&window.start)?, reader.rank(&window.end)?);
-        let (below, inside) = (first.saturating_sub(1), end.saturating_sub(first));
+        let footer = &reader.run.footer;
+        let form = self.question.form;
+        let first = reader.rank(&window.start)?;
+        let end = reader.rank(&window.end)?;
+        let below = first.saturating_sub(1);
+        let inside = end.saturating_sub(first);
         let positions: Vec<u64> = ShownRun::positions(below, inside, form).collect();
         let mut entries = Vec::with_capacity(positions.len());
         for position in positions.iter().copied() {
@@ -283,7 +286,8 @@ pub fn show<'l>(
     leaves: impl Iterator<Item = &'l StoredLeaf>,
     size: u64,
 ) -> Result<(Vec<ShownLeaf>, Vec<Hash>)> {
-    let (mut shown, mut positions) = (Vec::new(), Vec::new());
+    let mut shown = Vec::new();
+    let mut positions = Vec::new();
     for stored in leaves {
         let mut leaf = Vec::new();
         stored.encode(ledger.collection(), &mut leaf)?;

@@ -36,7 +36,9 @@ pub struct Scan<'r> {
 impl<'r> Scan<'r> {
     /// A scan before the first entry.
     pub fn new(run: &'r Run) -> Result<Self> {
-        let (file, window, page) = (run.file()?, Vec::new(), Batch::default());
+        let file = run.file()?;
+        let window = Vec::new();
+        let page = Batch::default();
         let mut scan = Scan {
             run,
             file,
@@ -80,7 +82,8 @@ impl<'r> Scan<'r> {
 
     /// Reads the next page, and returns its height.
     fn next_page(&mut self) -> Result<u8> {
-        let (path, offset) = (&self.run.path, self.offset + self.used as u64);
+        let path = &self.run.path;
+        let offset = self.offset + self.used as u64;
         self.fill(FRAME_BYTES)?;
         let length = pages::framed_bytes(&self.window[self.used..])
             .ok_or_else(|| pages::damaged(path, offset))?;
@@ -142,7 +145,8 @@ impl<'r> Reader<'r> {
 
     /// The page with the entry at `position`, and its place there.
     pub fn entry(&self, position: u64) -> Result<(Rc<Node>, usize)> {
-        let (page, at) = (self.page(0, position >> PAGE_LEVELS)?, position as usize % PAGE_ITEMS);
+        let page = self.page(0, position >> PAGE_LEVELS)?;
+        let at = position as usize % PAGE_ITEMS;
         if at < page.entries.len() {
             Ok((page, at))
         } else {
@@ -154,7 +158,8 @@ impl<'r> Reader<'r> {
         if let Some(node) = self.nodes.borrow().get(&(height, number)) {
             return Ok(node.clone());
         }
-        let (path, (top, top_height)) = (&self.run.path, &self.run.top);
+        let path = &self.run.path;
+        let (top, top_height) = &self.run.top;
         let place = match height < *top_height {
             true => {
                 let parent = self.page(height + 1, number >> PAGE_LEVELS)?;
@@ -177,12 +182,11 @@ impl<'r> Reader<'r> {
     }
 
     fn decode(&self, height: u8, number: u64, mut content: &[u8]) -> Option<Node> {
-        let (mut node, footer) = (Node::default(), &self.run.footer);
+        let mut node = Node::default();
+        let footer = &self.run.footer;
         if height == 0 {
-            let (before, masks) = (
-                pages::take_entries(content, &footer.definition, &mut node.entries)?,
-                footer.masks(),
-            );
+            let before = pages::take_entries(content, &footer.definition, &mut node.entries)?;
+            let masks = footer.masks();
             let counting = masks.as_ref().map(|masks| (masks, number << PAGE_LEVELS, before));
             (node.hashes, node.counted) = node.entries.leaf_hashes(counting);
             return Some(node);
@@ -197,9 +201,11 @@ impl<'r> Reader<'r> {
 
 impl HashSource for Reader<'_> {
     fn node(&self, level: u8, index: u64) -> Result<Hash> {
-        let (height, inner) = (level / PAGE_LEVELS, level % PAGE_LEVELS);
+        let height = level / PAGE_LEVELS;
+        let inner = level % PAGE_LEVELS;
         let first = index << inner;
-        let (page, at) = (self.page(height, first >> PAGE_LEVELS)?, first as usize % PAGE_ITEMS);
+        let page = self.page(height, first >> PAGE_LEVELS)?;
+        let at = first as usize % PAGE_ITEMS;
         let nodes = page.hashes.get(at..at + (1 << inner));
         nodes.map(root_of).ok_or_else(|| pages::damaged(&self.run.path, 0))
     }

@@ -73,8 +73,9 @@ pub(super) fn name(seqs: &Range<u64>, erased: u64, serial: u64) -> String {
 /// The arguments of [`name`].
 pub(super) fn parse_name(text: &str) -> Option<(Range<u64>, u64, u64)> {
     let mut numbers = text.strip_suffix(".run")?.split('_').map(|part| part.parse::<u64>().ok());
-    let (seqs, erased, serial) =
-        (numbers.next()??..numbers.next()??, numbers.next()??, numbers.next()??);
+    let seqs = numbers.next()??..numbers.next()??;
+    let erased = numbers.next()??;
+    let serial = numbers.next()??;
     (name(&seqs, erased, serial) == text).then_some((seqs, erased, serial))
 }
 
@@ -125,12 +126,14 @@ impl Run {
     ) -> Result<Run> {
         let file = pool.get(path, Access::Read)?;
         header(owner).read(&*file, path)?;
-        let (bytes, mut length) = (file.size().during("read", path)?, [0; 4]);
+        let bytes = file.size().during("read", path)?;
+        let mut length = [0; 4];
         let end = bytes.saturating_sub(4);
         file.read_exact_at(&mut length, end).reading(path, end, "the run has no footer")?;
         let length = u32::from_le_bytes(length) as usize;
         let start = end.checked_sub(length as u64).filter(|_| length <= PAGE_BYTES_MAX);
-        let (start, mut page) = (start.ok_or_else(|| pages::damaged(path, end))?, vec![0; length]);
+        let start = start.ok_or_else(|| pages::damaged(path, end))?;
+        let mut page = vec![0; length];
         file.read_exact_at(&mut page, start).reading(path, start, "the run has no footer")?;
         let read = match pages::open(&page, start, path)? {
             (FOOTER, mut content) => take_footer(&mut content).filter(|it| it.0.seqs == seqs),
@@ -143,9 +146,13 @@ impl Run {
 
 fn take_footer(from: &mut &[u8]) -> Option<(Footer, Vec<Kinds>, (Child, u8))> {
     let mut number = || varint::take(from);
-    let (seqs, reach, count, height, length) =
-        (number()?..number()?, number()?, number()?, number()?, number()?);
-    let (mut fields, mut kinds) = (Vec::new(), Vec::new());
+    let seqs = number()?..number()?;
+    let reach = number()?;
+    let count = number()?;
+    let height = number()?;
+    let length = number()?;
+    let mut fields = Vec::new();
+    let mut kinds = Vec::new();
     for _ in 0..length {
         fields.push(std::str::from_utf8(take_bytes(from)?).ok()?);
         kinds.push(Kinds(take::<1>(from)?[0]));

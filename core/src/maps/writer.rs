@@ -48,8 +48,9 @@ impl<'f> Writer<'f> {
         let temporary = temporary_path(&path);
         folder.remove(&temporary)?;
         let file = folder.vfs().create(&temporary, false).during("create", &temporary)?;
-        let (mut sentinels, mut batch, masks) =
-            (Batch::default(), Batch::default(), footer.masks());
+        let mut sentinels = Batch::default();
+        let mut batch = Batch::default();
+        let masks = footer.masks();
         SENTINELS.iter().for_each(|value| sentinels.push(value, Facts::default()));
         sentinels.hash_chains(&footer.key);
         batch.push(&SENTINELS[0], *sentinels.get(0).1);
@@ -127,10 +128,8 @@ impl<'f> Writer<'f> {
         let mut roots = (1..PAGE_LEVELS).fold(parents(whole), |nodes, _| parents(&nodes));
         roots.extend((!rest.is_empty()).then(|| root_of(rest)));
         for (start, hash) in (0..).step_by(PAGE_ITEMS).zip(roots) {
-            let (range, context) = (
-                start..batch.len().min(start + PAGE_ITEMS),
-                (&self.footer.definition, self.totals),
-            );
+            let range = start..batch.len().min(start + PAGE_ITEMS);
+            let context = (&self.footer.definition, self.totals);
             self.totals = counted.totals.get(range.end - 1).copied().unwrap_or_default();
             let place = pages::frame(&mut self.out, self.offset, 0, |out| {
                 pages::put_entries(&batch, range, context, out)

@@ -192,7 +192,8 @@ pub(in crate::shard) fn record_lost_purges(act: &Act<'_>, views: &[&View]) -> Re
         let mut descriptor =
             Descriptor { status: Status::Purged, ..Descriptor::clone(&view.descriptor) };
         if descriptor.tombstone.is_none() {
-            let (dropped_us, size) = (act.shard.env.times.now_us(), view.end_seq);
+            let dropped_us = act.shard.env.times.now_us();
+            let size = view.end_seq;
             let root = proof::root_at(&view.collection.ledger.tiles(), size)?;
             descriptor.tombstone = Some(Tombstone { dropped_us, size, root, erased: false });
         }
@@ -248,7 +249,8 @@ fn add_lost_erasure(
         true => replaced_records(view, &lost)?,
         false => HashSet::new(),
     };
-    let (mut records, mut keys) = (0, 0);
+    let mut records = 0;
+    let mut keys = 0;
     let mut reader = view.collection.ledger.reader();
     for seq in lost.iter() {
         let leaf = match reader.read_leaf(seq) {

@@ -316,8 +316,8 @@ impl Shard {
             self.commit(Work::Seal(Vec::new()))?;
         }
         let commit_state = self.committer.lock_state();
-        let (handle, agreement) =
-            (commit_state.log().map(|log| log.sync_handle()), commit_state.agreement());
+        let handle = commit_state.log().map(|log| log.sync_handle());
+        let agreement = commit_state.agreement();
         drop(commit_state);
         let synced = match (handle, agreement) {
             (Some(handle), _) => handle.sync().map(drop),

@@ -221,7 +221,8 @@ impl OpenCollection {
             ..Progress::default()
         };
         let head = position.blocks.checked_sub(1).map(|id| (id, position.head));
-        let (pool, cache) = (env.pool.clone(), env.cache.clone());
+        let pool = env.pool.clone();
+        let cache = env.cache.clone();
         OpenCollection {
             id,
             files: Arc::new(TableFiles::primary(pool.clone(), &dir, id.0)),
@@ -364,7 +365,8 @@ impl OpenCollection {
             index.tables.store(Arc::new(tables.with_memtable(Arc::new(MemTable::new()))));
         }
         let counted_bytes = AtomicU64::new(self.memtable_counted.swap(0, Ordering::Relaxed)).into();
-        let (end_seq, erasures) = (next_seq, self.erasures.load_full());
+        let end_seq = next_seq;
+        let erasures = self.erasures.load_full();
         flushing.units.push_back(FlushUnit { primary, indexes, end_seq, erasures, counted_bytes });
         self.count_unmerged(&flushing);
         self.memtable_since_us.store(0, Ordering::Relaxed);

@@ -193,7 +193,8 @@ mod tests {
     #[test]
     fn a_closed_shard_leaves_its_memory_to_the_others() {
         let resources = Resources::new(&Tuning::for_memory(1 << 20));
-        let (closed, open) = (resources.pending(), resources.pending());
+        let closed = resources.pending();
+        let open = resources.pending();
         closed.add(700);
         open.add(400);
         assert_eq!((open.total_bytes(), open.is_over(1000)), (1100, true));

@@ -240,8 +240,10 @@ impl<'a> Block<'a> {
         end_seq: u64,
         seqs: &mut Vec<u64>,
     ) -> Parsed<bool> {
-        let (mut at, end) = (self.restart(number)?, self.interval_end(number)?);
-        let (before, mut seq) = (seqs.len(), 0);
+        let mut at = self.restart(number)?;
+        let end = self.interval_end(number)?;
+        let before = seqs.len();
+        let mut seq = 0;
         while at < end {
             let entry = self.decode(&mut at, seq)?;
             seq = entry.seq;
@@ -267,14 +269,18 @@ impl<'a> Block<'a> {
         let mut interval = self.restarts_before(&Boundary::at(key, rank_max))?.saturating_sub(1);
         let mut at = self.restart(interval)?;
         let mut end = self.interval_end(interval)?;
-        let (mut matched, mut seq, mut restart) = (0, 0, true);
+        let mut matched = 0;
+        let mut seq = 0;
+        let mut restart = true;
         // Whether the previous entry has `key`.
         let mut is_key = false;
         while at < self.entries.len() {
             if at >= end {
                 interval += 1;
                 end = self.interval_end(interval)?;
-                (matched, seq, restart) = (0, 0, true);
+                matched = 0;
+                seq = 0;
+                restart = true;
             }
             let entry = self.decode(&mut at, seq)?;
             seq = entry.seq;
@@ -363,7 +369,9 @@ impl Interval {
         self.slots.reserve(RESTART_INTERVAL);
         let mut at = block.restart(number)?;
         let end = block.interval_end(number)?;
-        let (mut key_start, mut key_end, mut seq) = (0, 0, 0);
+        let mut key_start = 0;
+        let mut key_end = 0;
+        let mut seq = 0;
         while at < end {
             if self.slots.len() == RESTART_INTERVAL {
                 return Err(Malformed("an interval holds too many entries"));
@@ -383,7 +391,8 @@ impl Interval {
             let start = self.keys.len();
             self.keys.extend_from_within(key_start..key_start + entry.shared);
             self.keys.extend_from_slice(entry.suffix);
-            (key_start, key_end) = (start, self.keys.len());
+            key_start = start;
+            key_end = self.keys.len();
             self.slots.push(Slot { key_start, key_end, rank: entry.rank, seq });
         }
         if at != end || self.slots.is_empty() {

@@ -208,7 +208,8 @@ impl BlockCache {
     /// Stores `block` under `key`. Readers of columns offer each piece that they have missed, because their pool decides
     /// itself what it takes.
     pub fn insert(&self, key: CacheKey, block: Bytes) {
-        let (index, weight) = (Kind::of(key) as usize, weight_of(&block));
+        let index = Kind::of(key) as usize;
+        let weight = weight_of(&block);
         let Some(pool) = self.pools.get(index) else { return self.insert_column(key, block) };
         let inserted_bytes = self.inserted_bytes[index].fetch_add(weight, Relaxed) + weight;
         if inserted_bytes >= self.step_bytes.load(Relaxed) || pool.is_large(weight) {
@@ -221,7 +222,8 @@ impl BlockCache {
     /// Looks for memory for the pool of a small piece.
     #[inline(never)]
     fn make_room(&self, key: CacheKey, weight: u64) {
-        let (kind, mut budget) = (Kind::of(key), self.budget.lock());
+        let kind = Kind::of(key);
+        let mut budget = self.budget.lock();
         let pool = &self.pools[kind as usize];
         let needed = weight * pool.shards();
         // Large pieces are too few for a sample, so each miss counts that soon follows another one. A piece that would
@@ -268,7 +270,8 @@ impl BlockCache {
 
     /// Gives the pools their shares. Those that shrink come first, so that the sum never exceeds the capacity.
     fn apply(&self, budget: &mut Budget) {
-        let (before, shares) = (budget.applied, budget.division.shares());
+        let before = budget.applied;
+        let shares = budget.division.shares();
         let shrinking = (0..shares.len()).filter(|pool| shares[*pool] < before[*pool]);
         let growing = (0..shares.len()).filter(|pool| shares[*pool] > before[*pool]);
         for index in shrinking.chain(growing) {

@@ -136,7 +136,8 @@ impl MemoryCursor {
         boundary: Option<Boundary<'_>>,
         direction: Direction,
     ) -> Self {
-        let (keys, slots) = (Vec::new(), Vec::new());
+        let keys = Vec::new();
+        let slots = Vec::new();
         let batch_entries = BATCH_ENTRIES_MIN;
         let mut cursor = MemoryCursor { table, direction, keys, slots, at: 0, batch_entries };
         cursor.fill(boundary);
@@ -169,7 +170,8 @@ impl MemoryCursor {
         self.keys.clear();
         self.slots.clear();
         self.at = 0;
-        let (keys, slots) = (&mut self.keys, &mut self.slots);
+        let keys = &mut self.keys;
+        let slots = &mut self.slots;
         self.table.visit(boundary, self.direction, self.batch_entries, |key, rank, seq| {
             let start = keys.len();
             key.append_to(keys);
@@ -328,7 +330,8 @@ impl TableCursor {
     /// first entry after them. Stops earlier at an interval with revisions. `count` is at least 1 and
     /// at most the result of [`TableCursor::intervals_before`].
     fn take_seqs(&mut self, count: usize, end_seq: u64, seqs: &mut Vec<u64>) -> Result<()> {
-        let (mut next, end) = (self.restart + 1, self.restart + 1 + count);
+        let mut next = self.restart + 1;
+        let end = self.restart + 1 + count;
         self.with_block(|block| {
             while next < end && block.take_seqs(next, end_seq, seqs)? {
                 next += 1;

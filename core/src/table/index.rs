@@ -55,7 +55,9 @@ impl IndexBuilder {
         let mut out = Vec::with_capacity(self.bytes_len() + first_key.len() + last_key.len());
         out.extend_from_slice(first_key);
         out.extend_from_slice(last_key);
-        let (mut heads, mut offsets, mut start) = (Vec::new(), Vec::new(), 0);
+        let mut heads = Vec::new();
+        let mut offsets = Vec::new();
+        let mut start = 0;
         for &(end, rank, place) in &self.blocks {
             let suffix = &self.separators[start + common..end];
             start = end;

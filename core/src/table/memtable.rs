@@ -234,7 +234,8 @@ impl MemTable {
         let wanted = MemKey::new(key, u64::MAX);
         let mut entry = self.entries.lower_bound(Bound::Included(&wanted))?;
         while entry.key().has_key_of(&wanted) {
-            let (rank, seq) = (entry.key().rank, *entry.value());
+            let rank = entry.key().rank;
+            let seq = *entry.value();
             if seq < end_seq {
                 return Some(Hit { rank, seq });
             }

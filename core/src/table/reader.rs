@@ -301,7 +301,8 @@ impl Table {
         let path = self.path();
         let file = self.files.pool().get(&path, Access::Read)?;
         let mut bytes = vec![0; 64 << 10];
-        let (mut at, mut sum) = (0, 0);
+        let mut at = 0;
+        let mut sum = 0;
         while at < end {
             let count = bytes.len().min((end - at).try_into().unwrap_or(usize::MAX));
             file.read_exact_at(&mut bytes[..count], at).reading(&path, at, ENDS_EARLY)?;

@@ -195,7 +195,8 @@ mod tests {
     /// number of runs in one merge, and how often a table was merged on average.
     fn sort(count: u32, table_of: impl Fn(u32) -> TableMeta, bytes_max: u64) -> (usize, f64) {
         let mut runs = Runs { runs: Vec::new(), reading_bytes_max: bytes_max };
-        let (mut most, mut merged) = (0, 0);
+        let mut most = 0;
+        let mut merged = 0;
         let mut merge = |runs: &mut Runs, before: usize, due: Run| {
             most = most.max(before - runs.runs.len());
             merged += due.tables.len();

@@ -234,7 +234,9 @@ impl<'a> TableWriter<'a> {
                 self.separator.extend_from_slice(&self.last_key);
             }
         }
-        let (offset, seed, compression) = (self.offset(), self.seed, self.options.compression);
+        let offset = self.offset();
+        let seed = self.seed;
+        let compression = self.options.compression;
         let buffer = &mut self.buffer;
         let bytes =
             self.block.finish(|raw| frame::seal(raw, compression, seed, offset, buffer)) as u32;

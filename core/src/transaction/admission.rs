@@ -108,7 +108,8 @@ impl<'a> Admission<'a> {
     /// Describes the lock that timed out, using only keys and values of the caller's own document,
     /// so that no other client's data leaks.
     fn told(&self, wanted: &Wanted, items: &[Item], ready: &Ready) -> String {
-        let (name, id) = (self.name, self.collection.id);
+        let name = self.name;
+        let id = self.collection.id;
         let key = match wanted {
             Wanted::Lock(lock) => {
                 let item = items.iter().find(|item| lock_of(id, item.key.as_bytes()) == *lock);

@@ -147,7 +147,8 @@ pub fn check_batch<'a>(
     };
     let mut evaluated = rule.evaluate(shard, locks, view, items, ready)?;
     let verdicts = std::mem::take(&mut evaluated.verdicts);
-    let (items, model) = (&evaluated.items, &evaluated.model);
+    let items = &evaluated.items;
+    let model = &evaluated.model;
     let mut batch = evaluated.begin(actor);
     batch.expect(items.len(), items.iter().map(Item::bytes).sum());
     let mut rejected = Vec::new();
@@ -169,7 +170,8 @@ pub fn check_batch<'a>(
 }
 
 pub(super) fn check_bytes(batch: &BatchBuilder) -> Result<()> {
-    let (found, max) = (batch.bytes() as u64, BATCH_BYTES_MAX as u64);
+    let found = batch.bytes() as u64;
+    let max = BATCH_BYTES_MAX as u64;
     match found > max {
         true => Err(Error::too_large("the size of a batch in bytes", found, max)),
         false => Ok(()),

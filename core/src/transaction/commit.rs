@@ -258,7 +258,8 @@ impl Session {
                 .map(anew)
                 .collect::<Result<_>>()
                 .map_err(|error| changed(&part.name, error))?;
-            let (collection, name) = (part.collection.clone(), part.name.clone());
+            let collection = part.collection.clone();
+            let name = part.name.clone();
             part.adopt(model, renewed);
             let view = self.view(&name)?;
             if view.collection.id != collection.id {

@@ -96,7 +96,8 @@ pub fn erase(
         let view = state.view_of(collection, &view.descriptor.name)?;
         find(view, keys, chosen, &Retention::now(view, shard)?)
     };
-    let (mut attempts, mut releases) = (1, 0);
+    let mut attempts = 1;
+    let mut releases = 0;
     let (gate, found) = loop {
         let gate = match enter(shard, collection, &mut owner, keys, deadline) {
             Err(error) if error.code() == Code::Deadlock && attempts < ATTEMPTS_MAX => {
@@ -131,7 +132,8 @@ pub fn erase(
     add_own_leaf(&shard.env, &mut batch, LeafKind::Erasure, &erasure.to_document()?);
     let committed = shard.commit(Work::Write(batch.finish().named(caller.request)))?;
     drop((gate, owner));
-    let (seq, records) = (committed.first_seqs.first().copied(), erasure.records);
+    let seq = committed.first_seqs.first().copied();
+    let records = erasure.records;
     Ok(LoggedErasure { seq, records, retained })
 }
 
@@ -205,7 +207,8 @@ fn find(
     chosen: Chosen<'_>,
     retention: &Retention<'_>,
 ) -> Result<(Erasure, u64)> {
-    let (collection, name) = (&view.collection, &view.descriptor.name);
+    let collection = &view.collection;
+    let name = &view.descriptor.name;
     if view.descriptor.is_journal() {
         let detail = format!(
             "{name} is the journal of a follower: it shows what the history covers, and cannot be erased"
@@ -219,7 +222,9 @@ fn find(
     }
     collection.check_keys()?;
     let erasures = collection.erasures.load_full();
-    let (mut erased, mut newest_erased, mut retained) = (Vec::new(), 0, 0);
+    let mut erased = Vec::new();
+    let mut newest_erased = 0;
+    let mut retained = 0;
     for key in keys.iter().collect::<BTreeSet<_>>() {
         let found = view.revisions(key.as_bytes())?;
         let newest = match (found.first(), chosen) {
@@ -319,7 +324,9 @@ fn up_to_match(
     matches: &Positions,
     retention: &Retention<'_>,
 ) -> Result<(Vec<u64>, u64)> {
-    let (mut due, mut seqs, mut kept) = (Vec::new(), Vec::new(), 0);
+    let mut due = Vec::new();
+    let mut seqs = Vec::new();
+    let mut kept = 0;
     let mut is_protected = false;
     for entry in found.iter().rev() {
         due.push(entry.seq);

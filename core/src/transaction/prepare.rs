@@ -107,7 +107,8 @@ impl Ready {
 
     /// The locks of the items' values in unique indexes, each with its index.
     pub fn values(&self, collection: &OpenCollection) -> impl Iterator<Item = (&Index, u64)> {
-        let (id, indexes) = (collection.id, self.model.indexes.iter());
+        let id = collection.id;
+        let indexes = self.model.indexes.iter();
         indexes.filter(|index| index.unique).flat_map(move |index| {
             let prepared = self.items.iter().flatten().flat_map(|prepared| &prepared.keys);
             let keys = prepared.filter(|(of, _)| *of == index.id).flat_map(|(_, keys)| &keys.keys);

@@ -181,7 +181,8 @@ impl Part {
     pub fn adopt(&mut self, model: Model, prepared: Vec<(Item, Prepared)>) {
         self.model = model;
         for (staged, (item, prepared)) in self.writes.iter_mut().zip(prepared) {
-            (staged.item, staged.prepared) = (item, prepared);
+            staged.item = item;
+            staged.prepared = prepared;
         }
         self.values.clear();
         for at in self.newest.values() {

@@ -57,7 +57,8 @@ pub fn write_one(
 ) -> Result<Written> {
     let mut items = vec![item];
     let ready = Ready::of(shard, &view.collection, &mut items, caller.actor.clone());
-    let (on_error, wait_ms) = (OnError::Stop, LOCK_WAIT_MS_MAX);
+    let on_error = OnError::Stop;
+    let wait_ms = LOCK_WAIT_MS_MAX;
     let rule = Rule { expect, on_error, wait_ms, throttles: true, is_shared: false };
     let mut evaluated = rule.evaluate(shard, locks, view, items, ready)?;
     let valid = match evaluated.verdicts.pop().expect("one item was evaluated") {
@@ -78,7 +79,8 @@ pub(super) const RELEASES_MAX: usize = 3;
 
 impl Written {
     pub(super) fn of(item: Item, revision: u64, model: &Model, committed: &Committed) -> Self {
-        let (seq, time_us) = (committed.first_seqs[0], committed.time_us);
+        let seq = committed.first_seqs[0];
+        let time_us = committed.time_us;
         Written { item, seq, revision, time_us, schema: model.schema_version() }
     }
 }
@@ -143,10 +145,12 @@ impl Rule {
         let Rule { expect, wait_ms, throttles, is_shared, .. } = self;
         // Refuse a batch that is too large, and apply backpressure before any lock is taken.
         if items.len() > BATCH_RECORDS_MAX {
-            let (limit, found) = ("the number of records in a batch", items.len() as u64);
+            let limit = "the number of records in a batch";
+            let found = items.len() as u64;
             return Err(Error::too_large(limit, found, BATCH_RECORDS_MAX as u64));
         }
-        let (collection, name) = (&view.collection, &view.descriptor.name);
+        let collection = &view.collection;
+        let name = &view.descriptor.name;
         if throttles {
             let bytes = || items.iter().map(|item| item.document.as_bytes().len() as u64).sum();
             match is_shared {
@@ -225,7 +229,8 @@ impl Rule {
             let judge = || {
                 let prepared = prepared?;
                 expect.check_settings(view)?;
-                let (indexes, keys) = (&model.indexes, &prepared.keys);
+                let indexes = &model.indexes;
+                let keys = &prepared.keys;
                 let newest = accepted.judge(view, indexes, place, item, keys, expect)?;
                 Ok(Valid { prepared, newest })
             };

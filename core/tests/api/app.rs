@@ -28,9 +28,11 @@ fn simulated(disk: &SimDisk, clock: &SimClock) -> Options {
 fn a_write_that_is_cancelled_before_it_has_its_lock_cannot_replace_a_later_one() {
     let db = Db::open(":memory:").unwrap();
     for is_transaction in [false, true] {
-        let ((began, has_begun), (go, may_go), (end, has_ended)) =
-            (channel(), channel(), channel());
-        let (own, own_notes) = (db.clone(), notes(&db));
+        let (began, has_begun) = channel();
+        let (go, may_go) = channel();
+        let (end, has_ended) = channel();
+        let own = db.clone();
+        let own_notes = notes(&db);
         let write = move || {
             began.send(()).unwrap();
             may_go.recv().unwrap();
@@ -93,7 +95,8 @@ fn a_closed_handle_keeps_no_file_open() {
 
 #[test]
 fn a_date_that_is_wrong_for_one_opening_does_not_date_later_records() {
-    let (disk, clock) = (SimDisk::new(), SimClock::new(START_US));
+    let disk = SimDisk::new();
+    let clock = SimClock::new(START_US);
     let write = || {
         clock.advance_us(1_000_000);
         let db = simulated(&disk, &clock).open("/data").unwrap();
@@ -121,7 +124,8 @@ fn a_date_that_is_wrong_for_one_opening_does_not_date_later_records() {
 
 #[test]
 fn an_app_reads_on_a_full_disk_and_writes_when_it_has_space_again() {
-    let (disk, clock) = (SimDisk::new(), SimClock::new(START_US));
+    let disk = SimDisk::new();
+    let clock = SimClock::new(START_US);
     let open = || simulated(&disk, &clock).open("/data").unwrap();
     notes(&open()).put("n", doc! {}, None).unwrap();
     disk.fail_at(disk.ops(), Fault::NoSpace);

@@ -363,8 +363,10 @@ fn grouped_inserts_have_the_same_effects_and_results_as_single_ones() {
     // Three requests must be executed alone: one with the key of an earlier one, a repeated one, and one that
     // has to wait for the one before it on its lane.
     let done: Vec<Option<Result<u64, Code>>> = done.collect();
-    let (first, exists) = (before.seq + 1, Some(Err(Code::DuplicateKey)));
-    let (next, violates) = (Some(Ok(first + 1)), Some(Err(Code::SchemaViolation)));
+    let first = before.seq + 1;
+    let exists = Some(Err(Code::DuplicateKey));
+    let next = Some(Ok(first + 1));
+    let violates = Some(Err(Code::SchemaViolation));
     let expected = [Some(Ok(first)), exists, next, None, violates, None, Some(Ok(first + 2)), None];
     assert_eq!(done, expected);
     for (each, insert) in each.into_iter().zip(inserts) {

@@ -43,7 +43,8 @@ fn a_database_in_memory_can_do_what_one_on_a_disk_can() {
 
     // The disk of a backup is a real one.
     let dir = tempfile::tempdir().unwrap();
-    let (backup, copy) = (dir.path().join("backup"), dir.path().join("copy"));
+    let backup = dir.path().join("backup");
+    let copy = dir.path().join("copy");
     db.backup(&backup).unwrap();
     let refused = db.backup(MEMORY).unwrap_err();
     assert!(refused.detail().contains("ends with the database"), "{refused}");
@@ -70,7 +71,8 @@ fn a_backup_of_an_encrypted_database_in_memory_is_encrypted() {
 
 #[test]
 fn each_opening_makes_a_database_of_its_own() {
-    let (first, second) = (Db::open(MEMORY).unwrap(), Db::open(MEMORY).unwrap());
+    let first = Db::open(MEMORY).unwrap();
+    let second = Db::open(MEMORY).unwrap();
     first.collection("default").insert(("a", doc! {})).unwrap();
     assert_eq!(second.collections("").unwrap().len(), 0);
     drop(first);
@@ -145,7 +147,8 @@ fn opening_and_closing_takes_less_than_five_milliseconds() {
     let measure = |name: &str, act: &dyn Fn(&Path), path: &dyn Fn(usize) -> PathBuf| {
         let mut times: Vec<Duration> = (0..200)
             .map(|round| {
-                let (path, begun) = (path(round), Instant::now());
+                let path = path(round);
+                let begun = Instant::now();
                 act(&path);
                 begun.elapsed()
             })

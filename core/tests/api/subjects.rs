@@ -172,7 +172,8 @@ fn keys_that_stay_are_reported_and_a_reason_must_not_name_the_person() {
 
 #[test]
 fn a_large_export_has_each_record_on_one_page() {
-    let (first, second) = (open(), open());
+    let first = open();
+    let second = open();
     let text = "x".repeat(3 << 20);
     for (db, name) in [(&first, "a"), (&second, "b"), (&first, "c")] {
         let collection = db.create_collection(name, marked()).unwrap();
@@ -181,7 +182,8 @@ fn a_large_export_has_each_record_on_one_page() {
         }
     }
     // The two databases answer like two groups of a cluster.
-    let (mut options, mut pages) = (SubjectOptions::default(), Vec::new());
+    let mut options = SubjectOptions::default();
+    let mut pages = Vec::new();
     while pages.is_empty() || options.cursor.is_some() {
         let parts = [&first, &second].map(|db| db.export_subject(ADA, &options).unwrap());
         let page = SubjectExport::combined(parts.into()).unwrap();

@@ -14,7 +14,8 @@ const QUIET: Duration = Duration::from_secs(7);
 /// How often the threads of this process that belong to a database have gone to sleep, and how many
 /// there are.
 fn sleeps() -> (u64, usize) {
-    let (mut sleeps, mut threads) = (0, 0);
+    let mut sleeps = 0;
+    let mut threads = 0;
     for task in std::fs::read_dir("/proc/self/task").unwrap() {
         let status = std::fs::read_to_string(task.unwrap().path().join("status")).unwrap();
         let field = |name: &str| {

@@ -225,7 +225,8 @@ pub(crate) fn finish_fields(
     columns: Named<Column>,
     len: usize,
 ) -> Result<(Fields, Vec<ArrayRef>), ArrowError> {
-    let (mut fields, mut arrays) = (Vec::new(), Vec::new());
+    let mut fields = Vec::new();
+    let mut arrays = Vec::new();
     for (name, column) in columns {
         let array = column.finish(len)?;
         fields.push(field(&name, array.data_type().clone()));

@@ -30,7 +30,8 @@ impl<T> Named<T> {
 
     /// Adds a new name. Returns its place.
     pub fn add(&mut self, name: &str, value: T) -> usize {
-        let (name, place) = (Arc::<str>::from(name), self.entries.len());
+        let name = Arc::<str>::from(name);
+        let place = self.entries.len();
         self.places.insert(name.clone(), place);
         self.entries.push((name, value));
         place

@@ -62,7 +62,8 @@ impl Rows {
 
     /// Converts the records to a batch with these columns.
     pub fn build(mut self, columns: &Columns, schema: &SchemaRef) -> Result<RecordBatch> {
-        let (keys, rows) = (self.keys.finish(), self.ends.len());
+        let keys = self.keys.finish();
+        let rows = self.ends.len();
         let mut fields = columns.build();
         let mut start = 0;
         for (row, end) in self.ends.into_iter().enumerate() {

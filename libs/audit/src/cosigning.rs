@@ -53,7 +53,8 @@ async fn ask(
 ) -> Result<Cosigned> {
     let signing = collection.clone();
     let text = blocking(move || signing.checkpoint()).await?;
-    let (text, sender) = (&*text, &sender);
+    let text = &*text;
+    let sender = &sender;
     let answers = witnesses.iter().map(|witness| async move {
         let exchange = Exchange::begin(collection, text, &witness.key, 0)?;
         cosignature(sender, witness, exchange).await
@@ -71,7 +72,8 @@ async fn ask(
     }
     cosigned.note = note.to_string();
     if !cosigned.witnesses.is_empty() {
-        let (collection, text) = (collection.clone(), cosigned.note.clone());
+        let collection = collection.clone();
+        let text = cosigned.note.clone();
         let keys: Vec<_> = witnesses.iter().map(|witness| witness.key.clone()).collect();
         blocking(move || store(&collection, &text, &keys, needed)).await?;
     }

@@ -154,12 +154,14 @@ impl Monitor {
         options.ignored_logs().for_each(|origin| drop(memory.state.logs.remove(origin)));
 
         // Wrong files are errors of the user, and are reported before the first round.
-        let (keys, checkpoints) = (options.keys.to_string(), options.folder.join(CHECKPOINTS));
+        let keys = options.keys.to_string();
+        let checkpoints = options.folder.join(CHECKPOINTS);
         options.connect = options.connect.impatient().verifier_key(&keys).state(&checkpoints);
         options.open = options.open.verifier_key(&keys).state(&checkpoints);
         options.connect.security()?;
         Trust::from_config(&memory.host.vfs, Some(&keys), Some(&checkpoints))?;
-        let (log, abandoned) = (Box::new(log), Vec::new());
+        let log = Box::new(log);
+        let abandoned = Vec::new();
         let audits = Audits::open(&memory.host, &options)?;
         let (found, concluded, has_webhook_failed) = Default::default();
         Ok(Monitor {
@@ -219,7 +221,8 @@ impl Monitor {
         whole: Option<&mut Whole<'_>>,
         stop: &AtomicBool,
     ) -> Result<()> {
-        let (mut round, mut leaves) = (Round::default(), 0);
+        let mut round = Round::default();
+        let mut leaves = 0;
         (self.has_webhook_failed, self.found) = Default::default();
         self.witnessed_us = None;
         self.settings.iter_mut().for_each(|it| it.reported = Events::default());
@@ -231,7 +234,8 @@ impl Monitor {
         if let Err(error) = &answered {
             self.log(Level::Warning, &format!("{}: {}", self.options.url, error.detail()));
         }
-        let (logs, now_us) = (round.logs(), self.memory.now_us());
+        let logs = round.logs();
+        let now_us = self.memory.now_us();
         let patience_us = micros(self.options.patience);
         let state = &mut self.memory.state;
         let raised = state.conclude(round, answered, &self.options.ignore, patience_us, now_us);
@@ -331,7 +335,8 @@ impl Monitor {
                 }
                 Ok(Found::Failed { collection, error }) => {
                     self.log(Level::Warning, &format!("{collection}: {}", error.detail()));
-                    let (wall_us, ignored) = (self.memory.now_us(), &self.options.ignore);
+                    let wall_us = self.memory.now_us();
+                    let ignored = &self.options.ignore;
                     let state = &mut self.memory.state;
                     let raised = state.note_contradiction(&collection, &error, ignored, wall_us);
                     if let Some(alarm) = raised {
@@ -382,7 +387,8 @@ impl Monitor {
                 Ok(Found::Unaudited { collection }) => self.note_unaudited(collection),
                 Ok(Found::Signed) => pace.note_log(now_us),
                 Ok(Found::Copied(report)) if report.blocks > 0 => {
-                    let (blocks, records) = (report.blocks, report.records);
+                    let blocks = report.blocks;
+                    let records = report.records;
                     self.log(
                         Level::Info,
                         &format!("{blocks} blocks were copied; the copy has {records} records"),

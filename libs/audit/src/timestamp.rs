@@ -333,7 +333,8 @@ fn check_signature<'c>(
         .map_err(malformed)?
         .tbs_certificate
         .subject_public_key_info;
-    let (kind, bytes) = (content_of(&key.algorithm)?, key.subject_public_key.raw_bytes());
+    let kind = content_of(&key.algorithm)?;
+    let bytes = key.subject_public_key.raw_bytes();
     if [ID_RSA, ID_RSA_PSS].contains(&key.algorithm.oid) && bytes.len() < RSA_KEY_BYTES_MIN {
         return Err(unsupported("an RSA key of less than 2,048 bits"));
     }
@@ -359,7 +360,8 @@ fn check_signature<'c>(
             .parameters
             .as_ref()
             .and_then(|it| it.decode_as::<ObjectIdentifier>().ok());
-        let (key, hash) = (curve.unwrap_or(key.algorithm.oid), message.digest.oid);
+        let key = curve.unwrap_or(key.algorithm.oid);
+        let hash = message.digest.oid;
         return Err(unsupported(&format!("a key of the type {key} with the hash {hash}")));
     };
     let holds = |form: &Vec<u8>| algorithm.verify_signature(bytes, form, message.signature).is_ok();

@@ -60,7 +60,8 @@ pub fn of(database: &Database, name: &str, seq: u64) -> Result<Inclusion> {
         return Err(Error::new(Code::NotFound, detail));
     }
     let leaf_hash = tiles.node(0, seq)?;
-    let (mut node, mut path) = (leaf_hash, Vec::new());
+    let mut node = leaf_hash;
+    let mut path = Vec::new();
     for (hash, (first, end)) in inclusion_path(&tiles, seq, size)?.iter().zip(siblings(seq, size)) {
         let is_left = end <= seq;
         node = if is_left { hash_node(hash, &node) } else { hash_node(&node, hash) };
@@ -73,13 +74,16 @@ pub fn of(database: &Database, name: &str, seq: u64) -> Result<Inclusion> {
         );
         return Err(Error::new(Code::IntegrityViolation, detail));
     }
-    let (origin, signed) = (view.origin(database)?, signed.is_some());
+    let origin = view.origin(database)?;
+    let signed = signed.is_some();
     Ok(Inclusion { seq, origin, size, signed, leaf_hash: hex(&leaf_hash), root: hex(&node), path })
 }
 
 /// The leaves below each sibling, lowest sibling first. A tree splits at the largest power of two below its size.
 fn siblings(seq: u64, size: u64) -> impl Iterator<Item = (u64, u64)> {
-    let (mut first, mut end, mut ranges) = (0, size, Vec::new());
+    let mut first = 0;
+    let mut end = size;
+    let mut ranges = Vec::new();
     while end - first > 1 {
         let middle = first + (1 << (end - first - 1).ilog2());
         if seq < middle {

@@ -159,7 +159,8 @@ pub(crate) fn ask(
 }
 
 fn of_answer(bytes: &[u8], keys: &VerifierKeys, expected: AnswerOptions<'_>) -> Result<Answered> {
-    let (checked, mut pieces) = (check_answer(bytes, keys, expected)?, Pieces(bytes));
+    let checked = check_answer(bytes, keys, expected)?;
+    let mut pieces = Pieces(bytes);
     Ok(Answered {
         head: pieces.head()?,
         pages: Some(pieces.0.to_vec()),
@@ -184,7 +185,8 @@ fn of_period(
         all_revisions: true,
         ..Selection::default()
     };
-    let (mut records, mut size) = (Vec::new(), 0);
+    let mut records = Vec::new();
+    let mut size = 0;
     for record in all.find(collection)?.iter()? {
         let record = record?;
         if proven.records.contains(&record.seq) {

@@ -134,7 +134,8 @@ pub(crate) fn complete(
     now: Timestamp,
     recipient: Recipient<'_>,
 ) -> Result<Evidence> {
-    let (collection, key_lines) = (db.collection(name), db.verifier_key()?);
+    let collection = db.collection(name);
+    let key_lines = db.verifier_key()?;
     let keys = VerifierKeys::parse(&key_lines)?;
     let mut was_answered = false;
     let made = recipient.witnessed(&collection, |last| {
@@ -218,7 +219,8 @@ pub(crate) fn witnesses_of(note: &str) -> Result<BTreeSet<String>> {
 /// Reads the records of a selection. It stops at the first record beyond a limit.
 pub(crate) fn matches(collection: &Collection, selection: &Selection) -> Result<Matches> {
     let limit = selection.limit.map(|limit| limit.saturating_add(1));
-    let (mut records, mut bytes) = (Vec::new(), 0);
+    let mut records = Vec::new();
+    let mut bytes = 0;
     for record in (Selection { limit, ..selection.clone() }).find(collection)?.iter()? {
         let record = record?;
         if selection.limit == Some(records.len() as u64) {
@@ -247,7 +249,8 @@ fn in_order(
     let places_in = |found: &[Record]| -> HashMap<u64, usize> {
         found.iter().map(|record| record.seq).zip(0..).collect()
     };
-    let (mut records, mut places) = (std::mem::take(&mut answered.records), places_in(&found));
+    let mut records = std::mem::take(&mut answered.records);
+    let mut places = places_in(&found);
     if answered.period.is_some() && selection.sort.is_empty() {
         records.sort_by_key(|record| record.seq);
         return Ok(records);
@@ -281,7 +284,8 @@ pub(crate) fn prove_all(
     // The path between two sizes is the same in both directions.
     let link = anchor_receipt.since.take().filter(|proof| proof.held_size != anchor_size);
     let link = link.map(|proof| ConsistencyProof { held_size: anchor_size, ..proof });
-    let (mut receipts, mut bytes) = (Vec::with_capacity(records.len()), 0);
+    let mut receipts = Vec::with_capacity(records.len());
+    let mut bytes = 0;
     for record in records {
         let mut receipt = match record.seq == last.seq {
             true => anchor_receipt.clone(),
@@ -300,7 +304,8 @@ pub(crate) fn prove_all(
 
 /// The receipt of a record with its document. A file never withholds a document, because its answer would show it.
 fn prove(collection: &Collection, record: &Record, held: Option<&str>) -> Result<Receipt> {
-    let (revision, since) = (Some(record.revision), held.map(str::to_owned));
+    let revision = Some(record.revision);
+    let since = held.map(str::to_owned);
     let receipt = match collection
         .prove_with(&record.key, &ProveOptions { revision, since, ..Default::default() })
     {

@@ -29,7 +29,8 @@ pub fn checker_page() -> &'static str {
 /// An evidence file with this content.
 pub fn evidence_page(remarks: &Remarks, answer: Option<&[u8]>, receipts: &[Vec<u8>]) -> String {
     let remarks = serde_json::to_vec(remarks).expect("texts can always be written");
-    let (period, answer) = (answer.filter(|it| is_period(it)), answer.filter(|it| !is_period(it)));
+    let period = answer.filter(|it| is_period(it));
+    let answer = answer.filter(|it| !is_period(it));
     let version = match (answer, period) {
         (Some(_), _) => ANSWER_VERSION_LINE,
         (None, Some(_)) if receipts.is_empty() => EMPTY_PERIOD_VERSION_LINE,

@@ -141,7 +141,8 @@ fn a_changed_document_fails_also_with_a_new_checksum() {
 
 #[test]
 fn the_keys_in_the_file_prove_nothing() {
-    let (shop, other) = (Shop::new(), Shop::new());
+    let shop = Shop::new();
+    let other = Shop::new();
     let html = shop.all();
     assert_eq!(other.check(&html).unwrap_err().code(), Code::IntegrityViolation);
     let without = check(html.as_bytes(), &VerifierKeys::new(), CheckOptions::default());
@@ -165,7 +166,8 @@ fn receipts_of_different_checkpoints_need_a_consistency_proof() {
     let shop = Shop::new();
     let earlier = shop.orders.prove("o-2").unwrap();
     shop.orders.put("o-4", doc! {}, None).unwrap();
-    let (anchor, since) = (shop.orders.prove("o-4").unwrap(), shop.orders.checkpoint().ok());
+    let anchor = shop.orders.prove("o-4").unwrap();
+    let since = shop.orders.checkpoint().ok();
     assert!(shop.refusal(&[earlier, anchor.clone()]).detail().contains("same history"));
 
     // The log grows while a file is made.

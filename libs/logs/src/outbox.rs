@@ -147,7 +147,8 @@ impl Outbox {
 
     /// Begins to wait for the lines that were added so far.
     pub fn wait(&self, patience: Patience) -> Wait {
-        let (state, since_us) = (self.0.lock(), self.0.host.clock.monotonic_us());
+        let state = self.0.lock();
+        let since_us = self.0.host.clock.monotonic_us();
         Wait { shared: self.0.clone(), patience, mark: state.added, seen: state.finished, since_us }
     }
 
@@ -176,7 +177,8 @@ impl Wait {
             }
             let now_us = host.clock.monotonic_us();
             if state.finished > self.seen && !matches!(self.patience, Patience::For(_)) {
-                (self.seen, self.since_us) = (state.finished, now_us);
+                self.seen = state.finished;
+                self.since_us = now_us;
             }
             let limit = match self.patience {
                 Patience::For(time) => time,
@@ -232,7 +234,10 @@ impl Shared {
     fn work(&self) {
         let mut store = Store::new(self.target.clone());
         while let Some((items, bytes)) = self.take() {
-            let (count, mut lines, mut batch, mut close) = (items.len(), 0, Vec::new(), None);
+            let count = items.len();
+            let mut lines = 0;
+            let mut batch = Vec::new();
+            let mut close = None;
             for item in items {
                 match item {
                     Item::Line(line) => {
@@ -263,7 +268,8 @@ impl Shared {
             state.lines -= lines;
             state.lost += lost;
             state.is_connected &= close.is_none();
-            (state.is_failing, state.is_stalled) = (false, false);
+            state.is_failing = false;
+            state.is_stalled = false;
             self.written.notify_all();
         }
         store.close();
@@ -288,7 +294,9 @@ impl Shared {
 
     /// Repeats the write until it succeeds. Each new kind of failure is printed once. Returns the number of lost lines.
     fn write(&self, store: &mut Store, batch: &[Line]) -> u64 {
-        let (name, mut failure, mut pause) = (&self.target.collection, None::<Code>, RETRY);
+        let name = &self.target.collection;
+        let mut failure = None::<Code>;
+        let mut pause = RETRY;
         loop {
             let written = store.open().and_then(|db| {
                 self.lock().is_connected = true;
@@ -303,7 +311,8 @@ impl Shared {
                 Err(error) => error,
             };
             if failure.replace(error.code()) != Some(error.code()) {
-                let (code, detail) = (error.code().as_str(), error.detail());
+                let code = error.code().as_str();
+                let detail = error.detail();
                 self.target.warn(&format!(
                     "cannot write to {name:?}, so lines wait in the buffer: {code}: {detail}"
                 ));

@@ -41,7 +41,8 @@ impl Store {
     /// Stores the lines. A line that the collection refuses is stored as text in a notice. Returns the number of lines whose
     /// notice was refused too. `is_repeat` means that an earlier attempt may have stored some of them.
     pub fn write(&mut self, db: &Db, lines: &[Line], is_repeat: bool) -> Result<u64> {
-        let (target, name) = (&self.target, &self.target.collection);
+        let target = &self.target;
+        let name = &self.target.collection;
         let refused = insert(db, name, lines, is_repeat)?;
         if let Some((_, reason)) = refused.first().filter(|_| !self.has_warned) {
             target.warn(&format!("{name:?} refused a line; it is kept as text: {reason}"));
@@ -89,7 +90,8 @@ fn insert(db: &Db, name: &str, lines: &[Line], is_repeat: bool) -> Result<Vec<(u
         result => result?,
     };
 
-    let (listed, last) = (result.errors.len(), result.errors.last().map(|last| last.index));
+    let listed = result.errors.len();
+    let last = result.errors.last().map(|last| last.index);
     let errors =
         if is_repeat { without_stored(&collection, result.errors)? } else { result.errors };
     let mut refused: Vec<_> = errors.into_iter().map(|it| (it.index as usize, it.detail)).collect();

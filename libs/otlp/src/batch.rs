@@ -117,7 +117,8 @@ impl Batch {
     pub(crate) fn complete(&mut self, host: &Host) -> Result<()> {
         if self.newest_ns == 0 {
             let now_us = host.clock.wall_us();
-            (self.newest_ns, self.keeps_repeats) = (now_us.max(0) as u64 * 1000, true);
+            self.newest_ns = now_us.max(0) as u64 * 1000;
+            self.keeps_repeats = true;
             for (_, document) in &mut self.documents {
                 let mut fields = document.try_to_object()?;
                 fields.insert("time", Timestamp::from_micros(now_us));
@@ -186,7 +187,8 @@ impl Batch {
 impl<'a> Inherited<'a> {
     /// Reads the `Resource` of a `ResourceLogs`, or the `InstrumentationScope` of a `ScopeLogs`, or the same for spans.
     fn of(parent: &'a [u8], origin: Origin) -> Result<Self> {
-        let (mut inherited, mut values) = (Inherited::default(), Values::default());
+        let mut inherited = Inherited::default();
+        let mut values = Values::default();
         let is_scope = origin == Origin::Scope;
         let (mut name, mut version, mut schema_url, mut dropped) = Default::default();
         for part in wire::fields(parent) {
@@ -231,12 +233,14 @@ fn check_size(request: &[u8]) -> Result<u64> {
     let inherited_bytes = |parent: &[u8]| -> Result<u64> {
         wire::repeated(parent, 1).map(|part| Ok(part?.len() as u64)).sum()
     };
-    let (mut count, mut bytes) = (0, 0);
+    let mut count = 0;
+    let mut bytes = 0;
     for of_resource in wire::repeated(request, 1) {
         let of_resource = of_resource?;
         let resource_bytes = inherited_bytes(of_resource)?;
         for of_scope in wire::repeated(of_resource, 2) {
-            let (of_scope, before) = (of_scope?, count);
+            let of_scope = of_scope?;
+            let before = count;
             for record in wire::repeated(of_scope, 2) {
                 record?;
                 count += 1;
@@ -256,7 +260,8 @@ pub fn check_records(count: u64) -> Result<()> {
 
 /// Refuses a record, resource or scope that is larger than a document, before it is read.
 fn check_part(message: &[u8]) -> Result<()> {
-    let (bytes, bytes_max) = (message.len() as u64, DOCUMENT_BYTES_MAX as u64);
+    let bytes = message.len() as u64;
+    let bytes_max = DOCUMENT_BYTES_MAX as u64;
     match bytes <= bytes_max {
         true => Ok(()),
         false => {

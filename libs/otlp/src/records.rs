@@ -70,7 +70,10 @@ pub struct RecordReader {
 impl RecordReader {
     /// Reads a `LogRecord`. `fields` are those of its resource and scope.
     pub fn log<'a>(&mut self, message: &'a [u8], mut fields: Fields<'a>) -> Result<Document> {
-        let (mut time_ns, mut observed_ns, mut level, mut severity) = (0, 0, 0, Cow::default());
+        let mut time_ns = 0;
+        let mut observed_ns = 0;
+        let mut level = 0;
+        let mut severity = Cow::default();
         for field in wire::fields(message) {
             let field = field?;
             self.values.count_one()?;
@@ -104,8 +107,12 @@ impl RecordReader {
 
     /// Reads a `Span`. `fields` are those of its resource and scope.
     pub fn span<'a>(&mut self, message: &'a [u8], mut fields: Fields<'a>) -> Result<Document> {
-        let (mut start_ns, mut end_ns, mut kind, mut status) = (0, 0, 0, &[][..]);
-        let (mut events, mut links) = (Vec::new(), Vec::new());
+        let mut start_ns = 0;
+        let mut end_ns = 0;
+        let mut kind = 0;
+        let mut status = &[][..];
+        let mut events = Vec::new();
+        let mut links = Vec::new();
         for field in wire::fields(message) {
             let field = field?;
             self.values.count_one()?;
@@ -147,7 +154,8 @@ impl RecordReader {
     }
 
     fn event(&mut self, message: &[u8]) -> Result<Object> {
-        let (mut fields, mut time_ns) = (Fields::default(), 0);
+        let mut fields = Fields::default();
+        let mut time_ns = 0;
         for field in wire::fields(message) {
             let field = field?;
             self.values.count_one()?;
@@ -210,7 +218,8 @@ impl RecordReader {
 }
 
 fn add_status<'a>(fields: &mut Fields<'a>, message: &'a [u8]) -> Result<()> {
-    let (mut code, mut text) = (0, Cow::default());
+    let mut code = 0;
+    let mut text = Cow::default();
     for field in wire::fields(message) {
         let field = field?;
         match field.number {

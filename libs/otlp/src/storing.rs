@@ -63,7 +63,8 @@ pub fn prepare(db: &Db, engine: &Database, name: &str) -> Result<()> {
 /// Stores the records of `batch` that `collection` does not have yet. After an error some of them can be stored, and the
 /// same request completes them. `engine` is the database of the collection, without checks of rights.
 pub fn store(collection: &Collection, engine: &Database, mut batch: Batch) -> Result<Stored> {
-    let (name, mut reason) = (collection.name(), batch.rejection.take());
+    let name = collection.name();
+    let mut reason = batch.rejection.take();
     let mut stored = Stored { rejected: batch.rejected, ..Stored::default() };
     stored.causes.extend(reason.as_ref().map(|_| Code::TooLarge.as_str().to_owned()));
     if !batch.is_empty() {
@@ -118,7 +119,8 @@ fn notice(record: &Document, reason: &str) -> Result<Document> {
 /// The keys for `batch`, which is not empty.
 fn keys_of(engine: &Database, name: &str, batch: &Batch) -> Result<Keys> {
     // A request can be repeated after an upgrade. If the collection is missing, the insert reports it.
-    let (view, plain) = (Hosted(engine).collection(name), batch.plain_keys());
+    let view = Hosted(engine).collection(name);
+    let plain = batch.plain_keys();
     if let (Ok(view), Some((first, _))) = (view, batch.documents.first())
         && view.has_key(&plain.at(*first))?
     {

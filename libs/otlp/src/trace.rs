@@ -90,7 +90,8 @@ fn arrange(nodes: &mut [Node]) -> Result<Vec<usize>> {
             spans.entry(id).or_insert(at);
         }
     }
-    let (mut roots, mut children) = (Vec::new(), vec![Vec::new(); nodes.len()]);
+    let mut roots = Vec::new();
+    let mut children = vec![Vec::new(); nodes.len()];
     let mut names_parent = Vec::with_capacity(nodes.len());
     for (at, node) in nodes.iter().enumerate() {
         let parent =
@@ -103,7 +104,8 @@ fn arrange(nodes: &mut [Node]) -> Result<Vec<usize>> {
     }
     // No root leads to spans that are each other's parents. So every span is tried as a root afterwards.
     let in_cycles: Vec<usize> = (0..nodes.len()).filter(|at| nodes[*at].is_span).collect();
-    let (mut places, mut next) = (vec![usize::MAX; nodes.len()], 0);
+    let mut places = vec![usize::MAX; nodes.len()];
+    let mut next = 0;
     let mut stack: Vec<(usize, usize)> =
         roots.into_iter().chain(in_cycles).rev().map(|at| (at, 0)).collect();
     while let Some((at, depth)) = stack.pop() {

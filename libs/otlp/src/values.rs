@@ -36,7 +36,8 @@ impl Values {
         message: &'a [u8],
         depth: usize,
     ) -> Result<(Cow<'a, str>, Held<'a>)> {
-        let (mut name, mut value) = (Cow::default(), &[][..]);
+        let mut name = Cow::default();
+        let mut value = &[][..];
         for field in wire::fields(message) {
             let field = field?;
             match field.number {

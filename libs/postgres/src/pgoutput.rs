@@ -262,14 +262,17 @@ impl<'a> Input<'a> {
     }
 
     fn relation(&mut self) -> Result<Relation> {
-        let (oid, _schema, _name) = (self.u32()?, self.text()?, self.text()?);
+        let oid = self.u32()?;
+        let _schema = self.text()?;
+        let _name = self.text()?;
         // With `REPLICA IDENTITY FULL`, all columns have the flag of a key.
         let is_full = self.byte()? == b'f';
         let columns = (0..self.u16()?).map(|_| {
             let is_key = self.byte()? & 1 == 1 && !is_full;
             let name = String::from_utf8(self.text()?.to_vec());
             let name = name.map_err(|_| malformed("the name of a column is not UTF-8"))?;
-            let (type_oid, _modifier) = (self.u32()?, self.u32()?);
+            let type_oid = self.u32()?;
+            let _modifier = self.u32()?;
             Ok(SentColumn { name, type_oid, is_key })
         });
         Ok(Relation { oid, columns: columns.collect::<Result<_>>()? })

@@ -89,7 +89,8 @@ impl Progress {
 
     /// The current state. This call does no I/O.
     pub fn status(&self) -> Status {
-        let (measures, now_us) = (self.measures.lock(), self.now_us());
+        let measures = self.measures.lock();
+        let now_us = self.now_us();
         let waiting_us = measures.ahead.front().map_or(0, |(_, seen_us)| now_us - seen_us);
         let (delay_us, end_us) = measures.commit_us;
         let recent_us = if now_us - end_us < RECENT_US { delay_us } else { 0 };
@@ -140,7 +141,8 @@ impl Progress {
         let is_new = {
             let mut measures = self.measures.lock();
             if phase == Phase::Standby {
-                (measures.reached, measures.status.retained_bytes) = (None, None);
+                measures.reached = None;
+                measures.status.retained_bytes = None;
                 measures.ahead.clear();
             } else if measures.ahead.is_empty() {
                 measures.ahead.push_back((Lsn::default(), self.now_us()));
@@ -165,7 +167,8 @@ impl Progress {
     /// Notes that all changes before `lsn` are stored. `oldest_us` is the commit time of the oldest new one, on the
     /// clock of [`Progress::now_us`].
     pub(crate) fn reach(&self, lsn: Lsn, oldest_us: Option<i64>) {
-        let (mut measures, now_us) = (self.measures.lock(), self.now_us());
+        let mut measures = self.measures.lock();
+        let now_us = self.now_us();
         measures.reached = Some(lsn);
         while measures.ahead.pop_front_if(|(ahead, _)| *ahead <= lsn).is_some() {}
         if let Some(oldest_us) = oldest_us {

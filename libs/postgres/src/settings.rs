@@ -215,7 +215,9 @@ pub(crate) fn shown(name: &str) -> String {
 
 /// Splits a dotted name by the rules of SQL: letters outside of double quotes become lower case.
 fn identifiers(text: &str) -> Option<Vec<String>> {
-    let (mut words, mut word, mut is_quoted) = (Vec::new(), String::new(), false);
+    let mut words = Vec::new();
+    let mut word = String::new();
+    let mut is_quoted = false;
     let mut chars = text.trim().chars().peekable();
     while let Some(c) = chars.next() {
         match c {

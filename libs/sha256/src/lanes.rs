@@ -48,7 +48,8 @@ pub(crate) fn hash_each<const N: usize, const PARTS: usize>(
             hashes[place] = hash_of(&states.each_ref().map(|words| words[index]));
             match waiting.next() {
                 Some((place, parts)) => {
-                    (lane.place, lane.blocks) = (Some(place), Blocks::new(*parts));
+                    lane.place = Some(place);
+                    lane.blocks = Blocks::new(*parts);
                     for (words, initial) in states.iter_mut().zip(INITIAL_STATE) {
                         words[index] = initial;
                     }

@@ -17,7 +17,8 @@ pub(crate) fn hash_each<const N: usize, const L: usize>(
     let mut padded: Block = [0; 64];
     padded[L.min(BYTES_MAX)] = 0x80;
     padded[56..].copy_from_slice(&(8 * L as u64).to_be_bytes());
-    let (mut blocks, alone_max) = ([padded; N], (functions.alone_max)());
+    let mut blocks = [padded; N];
+    let alone_max = (functions.alone_max)();
     for (messages, hashes) in messages.chunks(N).zip(hashes.chunks_mut(N)) {
         if messages.len() <= alone_max {
             return hash_one_by_one(messages, hashes);

@@ -68,7 +68,8 @@ fn batches_of_any_size_and_random_lengths_have_the_hashes_that_sha2_computes() {
 #[test]
 fn arrays_of_one_and_of_two_blocks_have_the_hashes_that_sha2_computes() {
     fn compare<const L: usize>(backend: Backend, count: usize, random: &mut StdRng) {
-        let (mut messages, mut found) = (vec![[0; L]; count], vec![[0; 32]; count]);
+        let mut messages = vec![[0; L]; count];
+        let mut found = vec![[0; 32]; count];
         messages.iter_mut().for_each(|message| random.fill_bytes(message));
         backend.hash_arrays(&messages, &mut found);
         let expected: Vec<Hash> = messages.iter().map(|it| Sha256::digest(it).into()).collect();

@@ -236,12 +236,15 @@ pub async fn store(place: &Place, source: Source<'_>, lacks: &[u32]) -> Result<u
         let ranges = (0..).step_by(PART_BYTES as usize).zip(parts);
         due.extend(ranges.map(|(offset, sum)| (file, folder.join(name), offset, sum.clone())));
     }
-    let (known, begun, run) = (&known, &begun, &run);
+    let known = &known;
+    let begun = &begun;
+    let run = &run;
     let sending = due.into_iter().map(|(file, path, offset, sum)| async move {
         if let Some(part) = known.get(&sum.sha256) {
             return Ok::<_, Error>((file, part.clone()));
         }
-        let (length, sha256) = (sum.bytes, sum.sha256.clone());
+        let length = sum.bytes;
+        let sha256 = sum.sha256.clone();
         let bytes = blocking(move || sums::read_part(&path, offset, &sum)).await?;
         let object = send(place, begun.get(&sha256), format!("{run}/{sha256}"), bytes).await?;
         Ok((file, Part { object, bytes: length, sha256 }))

@@ -77,7 +77,8 @@ impl Folder {
     }
 
     pub async fn put_file(&self, name: &str, from: &Path) -> Result<()> {
-        let (path, from) = (self.root.join(name), from.to_owned());
+        let path = self.root.join(name);
+        let from = from.to_owned();
         blocking(move || {
             let mut file =
                 File::open(&from).map_err(|error| Error::storage("opening", &from, error))?;
@@ -99,7 +100,8 @@ impl Folder {
     pub async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<(Bytes, u64)>> {
         let path = self.root.join(name);
         let read = move |mut file: File| {
-            let (length, mut bytes) = (file.metadata()?.len(), Vec::new());
+            let length = file.metadata()?.len();
+            let mut bytes = Vec::new();
             file.seek(SeekFrom::Start(range.start))?;
             file.take(range.end - range.start).read_to_end(&mut bytes)?;
             Ok((Bytes::from(bytes), length))
@@ -113,7 +115,8 @@ impl Folder {
     }
 
     pub async fn get_file(&self, name: &str, to: &Path) -> Result<bool> {
-        let (path, to) = (self.root.join(name), to.to_owned());
+        let path = self.root.join(name);
+        let to = to.to_owned();
         blocking(move || {
             let mut file = match File::open(&path) {
                 Ok(file) => file,
@@ -127,9 +130,11 @@ impl Folder {
 
     /// The entries of the folder `prefix`. With `is_deep`, they have the files of all folders below it, and no folders.
     pub async fn entries(&self, prefix: &str, is_deep: bool) -> Result<FolderEntries> {
-        let (root, prefix) = (self.root.clone(), prefix.to_owned());
+        let root = self.root.clone();
+        let prefix = prefix.to_owned();
         blocking(move || {
-            let (mut entries, mut next) = (FolderEntries::default(), Some(prefix));
+            let mut entries = FolderEntries::default();
+            let mut next = Some(prefix);
             while let Some(folder) = next {
                 let path = root.join(&folder);
                 list_folder(&path, &folder, &mut entries)

@@ -45,7 +45,8 @@ impl Client {
 
 /// Reads the trusted certificate authorities. Also returns a sentence if some cannot be read, or if there are none.
 fn roots() -> (RootCertStore, Option<String>) {
-    let (mut roots, found) = (RootCertStore::empty(), rustls_native_certs::load_native_certs());
+    let mut roots = RootCertStore::empty();
+    let found = rustls_native_certs::load_native_certs();
     roots.add_parsable_certificates(found.certs);
     let problem = match found.errors.first() {
         Some(error) => format!("certificate authorities cannot be read: {error}"),
@@ -166,7 +167,8 @@ impl Sender {
                 let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
                 format!("{error}{cause}{}{}", self.client.roots_remark(url), proxy_remark())
             })?;
-            let (status, body) = (response.status().as_u16(), response.into_body());
+            let status = response.status().as_u16();
+            let body = response.into_body();
             if answer_bytes_max == 0 {
                 return Ok((status, Bytes::new()));
             }

@@ -212,7 +212,8 @@ impl Published {
         evidence: impl Into<PathBuf>,
     ) -> Result<PublishedReport> {
         // Choose the keys and the collections, and note what this check cannot cover.
-        let (evidence, own_keys) = (evidence.into(), keys.is_none());
+        let evidence = evidence.into();
+        let own_keys = keys.is_none();
         let keys = match keys {
             Some(keys) => keys.clone(),
             None => VerifierKeys::parse(&db.verifier_key()?)?,
@@ -313,8 +314,10 @@ impl Published {
     /// Why the log `published` is not compared with the live log `own` of the same name. Both origins are escaped. Fails if
     /// it has replaced the live log.
     fn left_out(&self, published: &str, own: &str, keys: &VerifierKeys) -> Result<Option<String>> {
-        let (published, own) = (unescape(published), unescape(own));
-        let (other, log) = (LogName::of(&published), LogName::of(&own));
+        let published = unescape(published);
+        let own = unescape(own);
+        let other = LogName::of(&published);
+        let log = LogName::of(&own);
         if keys.has_given_up(log) {
             return Err(given_up_log(&own));
         }
@@ -455,7 +458,8 @@ fn contradiction(
                 return Ok(Some(second_history(held, &shown.origin)));
             }
             Err(error) if denies(error.code()) => {
-                let (size, known) = (held.size, shown.size);
+                let size = held.size;
+                let known = shown.size;
                 return Ok(Some(violation(format!(
                     "no proof connects its {size} leaves with the {known} signed leaves of the log, so the \
                      log was rolled back or rewritten: {}",

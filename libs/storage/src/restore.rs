@@ -116,7 +116,8 @@ fn restore_from(
 
 /// Replaces the temporary folder `from` in an error by the address from which it was fetched.
 pub(crate) fn naming(address: &str, from: &Path, error: Error) -> Error {
-    let (folder, address) = (from.display().to_string(), address.trim_end_matches('/'));
+    let folder = from.display().to_string();
+    let address = address.trim_end_matches('/');
     let place = error.place().filter(|(path, _)| path.starts_with(from));
     match (error.code(), place) {
         (Code::Corrupt, Some((path, offset))) => {

@@ -166,7 +166,8 @@ impl Bucket {
     }
 
     pub async fn put(&self, name: &str, bytes: Bytes) -> Result<()> {
-        let (key, options) = (self.key(name)?, PutOptions::default());
+        let key = self.key(name)?;
+        let options = PutOptions::default();
         let put = self.store.put_opts(&key, bytes.into(), options).await;
         put.map(drop).map_err(|error| self.failure("storing an object", &error))
     }
@@ -215,7 +216,8 @@ impl Bucket {
     }
 
     pub async fn put_file(&self, name: &str, path: &Path) -> Result<()> {
-        let (key, from) = (self.key(name)?, path.to_owned());
+        let key = self.key(name)?;
+        let from = path.to_owned();
         let (mut file, length) = blocking(move || open(&from)).await?;
         if length <= PART_BYTES {
             let (bytes, _) = read(file, length, path).await?;
@@ -292,11 +294,14 @@ impl Bucket {
             Err(error) if is_absent(&error) => return Ok(false),
             found => found.map_err(failed)?,
         };
-        let (length, path) = (found.meta.size, to.to_owned());
+        let length = found.meta.size;
+        let path = to.to_owned();
         let mut file = blocking(move || begin(&path)).await?;
-        let (mut stream, mut received) = (found.into_stream(), 0);
+        let mut stream = found.into_stream();
+        let mut received = 0;
         loop {
-            let (mut pieces, mut size) = (Vec::new(), 0);
+            let mut pieces = Vec::new();
+            let mut size = 0;
             while size < WRITE_BYTES {
                 let Some(piece) = stream.try_next().await.map_err(failed)? else { break };
                 size += piece.len();
@@ -361,7 +366,8 @@ impl Bucket {
     }
 
     pub async fn remains(&self, prefix: &str) -> Result<Vec<String>> {
-        let (start, all) = (as_prefix(prefix), self.versions(prefix, "").await?);
+        let start = as_prefix(prefix);
+        let all = self.versions(prefix, "").await?;
         let hidden = all.into_iter().flatten().filter(|(_, stored)| stored.is_hidden);
         let names = hidden.map(|(name, _)| format!("{start}{name}"));
         // Other tools can have left keys that no place creates, such as the name of a folder.
@@ -381,7 +387,8 @@ impl Bucket {
     }
 
     pub async fn copy_from(&self, source: &Bucket, from: &str, to: &str) -> Result<bool> {
-        let (from_key, to_key) = (source.key(from)?, self.key(to)?);
+        let from_key = source.key(from)?;
+        let to_key = self.key(to)?;
         let copied = self.signed.copy(&source.signed, from_key.as_ref(), to_key.as_ref()).await;
         match copied.map_err(|it| it.within(format!("{self}: copying {source}/{from} failed")))? {
             Copied::Done => Ok(true),

@@ -120,7 +120,8 @@ impl SignedClient {
             true => coded(&failure).note(advice),
             false => coded(&failure),
         })?;
-        let (status, body) = (response.status(), response.into_body().bytes().await);
+        let status = response.status();
+        let body = response.into_body().bytes().await;
         let body = body.map_err(|failure| coded(&failure))?;
         if matches!(status.as_u16(), 408 | 429 | 500 | 502..) {
             return Err(refusal(Code::Unavailable, status, &body));

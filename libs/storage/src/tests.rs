@@ -36,8 +36,9 @@ async fn objects_are_stored_replaced_listed_and_deleted() {
 #[tokio::test]
 async fn files_are_copied_in_both_directions() {
     let folder = tempfile::tempdir().unwrap();
-    let (place, from, to) =
-        (place(folder.path()), folder.path().join("from"), folder.path().join("new/to"));
+    let place = place(folder.path());
+    let from = folder.path().join("from");
+    let to = folder.path().join("new/to");
     assert!(!place.get_file("backup", &to).await.unwrap() && !to.exists());
     fs::write(&from, vec![7; 100_000]).unwrap();
     place.put_file("backup", &from).await.unwrap();

@@ -53,7 +53,8 @@ impl SignedClient {
         prefix: &str,
         ending: &str,
     ) -> Result<Option<BTreeMap<String, Stored>>> {
-        let (mut all, mut after) = (BTreeMap::<String, Stored>::new(), None);
+        let mut all = BTreeMap::<String, Stored>::new();
+        let mut after = None;
         let name_of = |entry: &Entry| {
             entry.key.strip_prefix(prefix).filter(|name| name.ends_with(ending)).map(str::to_owned)
         };

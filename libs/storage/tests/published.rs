@@ -64,7 +64,8 @@ fn answer(folder: &Path, mut stream: TcpStream) {
 fn a_web_server_shows_the_newest_checkpoint_and_a_rolled_back_copy_lacks_it() {
     let dir = tempfile::tempdir().unwrap();
     let [path, older, audit] = ["data", "older", "audit"].map(|name| dir.path().join(name));
-    let (address, runtime) = (serve(audit.clone()), Runtime::new().unwrap());
+    let address = serve(audit.clone());
+    let runtime = Runtime::new().unwrap();
     let place = Place::open(audit.to_str().unwrap(), &PlaceOptions::default()).unwrap();
     let publish = |note: &str| runtime.block_on(publish(&place, note)).unwrap();
     let check = |db: &Db| {
@@ -103,7 +104,8 @@ fn a_web_server_shows_the_newest_checkpoint_and_a_rolled_back_copy_lacks_it() {
 fn a_log_must_contain_all_published_checkpoints_and_a_forged_one_is_named_with_both_notes() {
     let dir = tempfile::tempdir().unwrap();
     let [path, forged, audit] = ["data", "forged", "audit"].map(|name| dir.path().join(name));
-    let (address, runtime) = (audit.to_str().unwrap(), Runtime::new().unwrap());
+    let address = audit.to_str().unwrap();
+    let runtime = Runtime::new().unwrap();
     let place = Place::open(address, &PlaceOptions::default()).unwrap();
     let publish = |note: &str| runtime.block_on(publish(&place, note));
     let list = || Published::list(address, &PlaceOptions::default());
@@ -167,13 +169,15 @@ fn service(answer: impl Fn(&str) -> (u16, String) + Send + 'static) -> PlaceOpti
             .unwrap();
         }
     });
-    let (access_key_id, secret_access_key) = (Some("key".to_owned()), Some("secret".to_owned()));
+    let access_key_id = Some("key".to_owned());
+    let secret_access_key = Some("secret".to_owned());
     PlaceOptions { endpoint, access_key_id, secret_access_key, ..PlaceOptions::default() }
 }
 
 #[test]
 fn a_bucket_that_refuses_the_credentials_or_a_request_gives_an_error_that_is_not_retryable() {
-    let (dir, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let runtime = Runtime::new().unwrap();
     for (status, code) in [(403, "AccessDenied"), (401, "Unauthorized"), (400, "ExpiredToken")] {
         let place = service(move |_| (status, format!("<Error><Code>{code}</Code></Error>")));
         let bucket = Place::open("s3://backups/shop", &place).unwrap();
@@ -197,7 +201,8 @@ fn a_bucket_that_refuses_the_credentials_or_a_request_gives_an_error_that_is_not
 #[test]
 fn a_restore_refuses_its_arguments_before_it_asks_the_bucket() {
     let dir = tempfile::tempdir().unwrap();
-    let (data, new) = (dir.path().join("data"), dir.path().join("new"));
+    let data = dir.path().join("data");
+    let new = dir.path().join("new");
     Db::open(&data).unwrap().close().unwrap();
     // A request would end the restore with `permission_denied`.
     let place = service(|_| (403, String::new()));
@@ -218,13 +223,15 @@ fn versions_on_later_pages_are_compared_and_a_list_that_is_refused_or_missing_is
     let dir = tempfile::tempdir().unwrap();
     let db = Db::open(dir.path().join("data")).unwrap();
     db.create_collection("events", Default::default()).unwrap();
-    let (first, second) = (sign(&db, "e-1", 1), sign(&db, "e-2", 2));
+    let first = sign(&db, "e-1", 1);
+    let second = sign(&db, "e-2", 2);
     let name = name_of(&Checkpoint::parse_text(Note::parse(&second).unwrap().text()).unwrap());
     let check = |options: PlaceOptions| {
         Published::list("s3://audit", &options)?.check(&db, None, None, dir.path().join("found"))
     };
 
-    let (key, note) = (name.clone(), second.clone());
+    let key = name.clone();
+    let note = second.clone();
     let paged = service(move |path| {
         let page = |id: &str, end: &str| {
             let version = format!("<Version><Key>{key}</Key><VersionId>{id}</VersionId></Version>");

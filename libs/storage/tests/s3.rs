@@ -82,7 +82,8 @@ async fn new_objects_are_retained_and_wrong_credentials_are_not_repeated_in_erro
     let place = Place::open("s3://plain", &options).unwrap();
     let error = place.put("a", "one".into()).await.unwrap_err();
     assert_eq!(error.code(), Code::PermissionDenied);
-    let (text, key) = (error.to_string(), options.access_key_id.unwrap());
+    let text = error.to_string();
+    let key = options.access_key_id.unwrap();
     assert!(text.contains("s3://plain") && text.contains("SignatureDoesNotMatch"), "{text}");
     assert!(!text.contains("not-the-secret") && !text.contains(&key), "{text}");
     let place = Place::open("s3://no-such-bucket", &moto.options).unwrap();
@@ -94,7 +95,8 @@ async fn new_objects_are_retained_and_wrong_credentials_are_not_repeated_in_erro
 async fn requests_are_repeated_after_faults_for_a_limited_time() {
     let moto = Moto::start();
     let due = Arc::<Mutex<VecDeque<Fault>>>::default();
-    let (next, endpoint) = (due.clone(), moto.options.endpoint.as_ref().unwrap());
+    let next = due.clone();
+    let endpoint = moto.options.endpoint.as_ref().unwrap();
     let address = proxy(endpoint, move |_| next.lock().unwrap().pop_front()).await;
     let options = PlaceOptions {
         endpoint: Some(format!("http://{address}")),
@@ -151,8 +153,9 @@ fn two_copies(dir: &Path) -> (Db, Db, String) {
 #[test]
 #[ignore = "needs moto, which `cargo xtask test --only storage` installs"]
 fn neither_a_newer_version_nor_a_delete_marker_hides_a_locked_checkpoint() {
-    let (moto, dir, runtime) =
-        (Moto::start(), tempfile::tempdir().unwrap(), Runtime::new().unwrap());
+    let moto = Moto::start();
+    let dir = tempfile::tempdir().unwrap();
+    let runtime = Runtime::new().unwrap();
     let (honest, forged, note) = two_copies(dir.path());
     let name = name_of(&Checkpoint::parse_text(Note::parse(&note).unwrap().text()).unwrap());
     let check = |address: &str, db: &Db| {
@@ -213,8 +216,10 @@ async fn a_service_without_conditional_writes_is_refused_by_this_name() {
 #[tokio::test]
 #[ignore = "needs moto, which `cargo xtask test --only storage` installs"]
 async fn each_state_of_a_backup_in_a_bucket_is_restored_and_no_download_remains() {
-    let (moto, dir) = (Moto::start(), tempfile::tempdir().unwrap());
-    let (db, folder) = (Db::open(":memory:").unwrap(), dir.path().join("copy"));
+    let moto = Moto::start();
+    let dir = tempfile::tempdir().unwrap();
+    let db = Db::open(":memory:").unwrap();
+    let folder = dir.path().join("copy");
     let events = db.create_collection("events", Default::default()).unwrap();
     for key in ["e-1", "e-2"] {
         events.insert((key, doc! {})).unwrap();
@@ -261,7 +266,8 @@ async fn each_state_of_a_backup_in_a_bucket_is_restored_and_no_download_remains(
 #[test]
 #[ignore = "needs moto, which `cargo xtask test --only storage` installs"]
 fn a_range_is_read_and_no_version_of_an_archived_object_stays() {
-    let (mut moto, runtime) = (Moto::start(), Runtime::new().unwrap());
+    let mut moto = Moto::start();
+    let runtime = Runtime::new().unwrap();
     // A bucket with object lock has versions.
     for address in ["s3://plain/old", "s3://locked/old"] {
         let place = Place::open(address, &moto.options).unwrap();

@@ -42,7 +42,9 @@ pub struct Field {
 pub fn describe(collection: &Collection) -> Result<Fields> {
     let newest = collection.find(Object::new())?.all_revisions(true).sort("-$seq")?;
     let mut found: BTreeMap<String, Field> = BTreeMap::new();
-    let (mut records, mut bytes, mut complete) = (0, 0, true);
+    let mut records = 0;
+    let mut bytes = 0;
+    let mut complete = true;
     for record in newest.limit(RECORDS_MAX + 1) {
         let document = record?.document;
         if records == RECORDS_MAX || bytes > BYTES_MAX {

@@ -53,7 +53,8 @@ impl Call {
     }
 
     fn import_options(&self) -> Result<ImportOptions> {
-        let (mut given, defaults) = (Given::new(&self.options), ImportOptions::default());
+        let mut given = Given::new(&self.options);
+        let defaults = ImportOptions::default();
         let on_existing = [
             ("reject", OnExisting::Reject),
             ("skip", OnExisting::Skip),
@@ -125,7 +126,8 @@ impl Call {
         let filter = |value: &Value| value.as_object().cloned();
         let as_of = match (given.place(advice::AS_OF)?, given.whole(advice::AS_OF_SEQ)?) {
             (Some(_), Some(_)) => {
-                let (time, seq) = (advice::AS_OF, advice::AS_OF_SEQ);
+                let time = advice::AS_OF;
+                let seq = advice::AS_OF_SEQ;
                 let detail = format!("{time} and {seq} are both given; use only one of them");
                 return Err(Error::invalid(detail));
             }

@@ -102,7 +102,8 @@ pub fn unknown_fields_in(
     }
     let mut sentences = Vec::new();
     for field in fields {
-        let (mut exists, mut having) = (Object::new(), Object::new());
+        let mut exists = Object::new();
+        let mut having = Object::new();
         exists.insert("$exists", true);
         having.insert(field, exists);
         if collection.find(having)?.all_revisions(all_revisions).first()?.is_some() {
@@ -185,7 +186,8 @@ mod tests {
             "a": { "$gte": 1 }, "$key": "x", "$number(f (net))": 1, "$each($time(g))": null,
             "$or": [{ "b.c": 1 }, { "$not": { "d": { "$in": [{ "e": 1 }] } } }],
         };
-        let (filter, mut fields) = (filter.to_object(), BTreeSet::new());
+        let filter = filter.to_object();
+        let mut fields = BTreeSet::new();
         collect_fields(&filter, &mut fields);
         assert_eq!(fields.into_iter().collect::<Vec<_>>(), ["a", "b.c", "d", "f (net)", "g"]);
     }

@@ -101,15 +101,16 @@ fn an_export_is_imported_with_its_revisions_and_its_settings() {
 
     people.put("bob", doc! { "height": 2 }, None).unwrap();
     let after = Some(LogBound::parse(&first.next.unwrap()).unwrap());
-    let (options, mut out) =
-        (ExportOptions { after, documents: true, ..Default::default() }, Vec::new());
+    let options = ExportOptions { after, documents: true, ..Default::default() };
+    let mut out = Vec::new();
     assert_eq!(export_to(&people, &mut out, &options).unwrap().exported, 1);
     assert_eq!(out, b"{\"height\":2}\n");
 }
 
 #[test]
 fn the_observer_and_the_report_get_the_same_notes_and_rejected_lines() {
-    let (place, recorder) = (Place::new(), Arc::new(Recorder::default()));
+    let place = Place::new();
+    let recorder = Arc::new(Recorder::default());
     let text = "id,amount\na,1\nb,2\nc,3\na,4\n";
     let options =
         ImportOptions { on_error: OnError::Skip, observer: Some(recorder.clone()), ..keyed() };
@@ -149,7 +150,8 @@ fn a_rejection_among_many_batches_is_reported_as_if_each_were_written_alone() {
         (ended, place.db.collection("c").count().unwrap())
     };
     let (stopped, stored) = import(OnError::Stop, false);
-    let (error, alone) = (stopped.unwrap_err(), import(OnError::Stop, true).0.unwrap_err());
+    let error = stopped.unwrap_err();
+    let alone = import(OnError::Stop, true).0.unwrap_err();
     assert_eq!((error.detail(), stored), (alone.detail(), 3000));
     assert!(error.detail().contains("in lines 3001 to 4000"), "{error}");
     let (skipped, stored) = import(OnError::Skip, false);
@@ -219,7 +221,8 @@ fn a_cancelled_export_leaves_no_part_that_looks_complete() {
     for name in ["c.jsonl", "c.jsonl.gz", "c.jsonl.zst"] {
         let observer = Arc::new(Recorder { cancels: true, ..Default::default() });
         let options = ExportOptions { observer: Some(observer), ..Default::default() };
-        let (records, path) = (place.db.collection("c"), place.path(name));
+        let records = place.db.collection("c");
+        let path = place.path(name);
         assert_eq!(export_file(&records, &path, &options).unwrap_err().code(), Code::Unavailable);
         assert_eq!(std::fs::read(&path).unwrap(), b"", "{name}");
 
@@ -236,7 +239,8 @@ fn an_export_waits_for_the_earlier_writer_of_its_file() {
     let place = Place::new();
     let input = place.file("a.jsonl", &numbers(3));
     import_files(&place.db, "c", &input, &Default::default()).unwrap();
-    let (records, path) = (place.db.collection("c"), place.path("c.jsonl"));
+    let records = place.db.collection("c");
+    let path = place.path("c.jsonl");
     let earlier = crate::files::lock_output(&path, Duration::ZERO).unwrap().unwrap();
     let options = ExportOptions { documents: true, ..Default::default() };
     (&earlier).write_all(&[b'x'; 1000]).unwrap();

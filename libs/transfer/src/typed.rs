@@ -72,7 +72,9 @@ pub struct Typed {
 /// Translates `text`. Returns `invalid_argument` if it is malformed, and `too_large` beyond a limit.
 pub fn parse(text: &str, names: &dyn Names) -> Result<Typed> {
     check_limit("the length of a query in bytes", text.len(), BYTES_MAX)?;
-    let (hints, unknown, warnings) = (Vec::new(), Vec::new(), Vec::new());
+    let hints = Vec::new();
+    let unknown = Vec::new();
+    let warnings = Vec::new();
     let mut parser = Parser {
         rest: text,
         names,
@@ -94,8 +96,8 @@ pub fn parse(text: &str, names: &dyn Names) -> Result<Typed> {
 /// The filter for a word or a phrase in all texts. It also finds the record with this key, and the number that an
 /// import makes of such an amount.
 pub fn anywhere(operand: &str, names: &dyn Names) -> Result<Object> {
-    let (words, key) =
-        (value::spellings(operand, |it| one(WORDS, it)), operand.trim_matches(QUOTES));
+    let words = value::spellings(operand, |it| one(WORDS, it));
+    let key = operand.trim_matches(QUOTES);
     let mut meanings = vec![words];
     let mut numbers = value::amounts(key);
     if let Some(digits) = value::thousands(key)
@@ -248,7 +250,8 @@ impl<'t> Parser<'t> {
 
     /// The length of the next word. It ends at a space, a closing parenthesis or where `ends`, but not between quotes.
     fn length(&self, ends: impl Fn(&str) -> bool) -> usize {
-        let (mut is_quoted, mut own) = (false, 0_usize);
+        let mut is_quoted = false;
+        let mut own = 0_usize;
         for (at, character) in self.rest.char_indices() {
             is_quoted ^= QUOTES.contains(&character);
             match character {
@@ -289,15 +292,16 @@ impl<'t> Parser<'t> {
         self.terms += 1;
         check_limit("the number of terms of a query", self.terms, TERMS_MAX)?;
         let (name, after) = self.rest.split_at(self.name_length()?);
-        let (field, is_spaced) =
-            (name.trim_matches(QUOTES), after.starts_with(char::is_whitespace));
+        let field = name.trim_matches(QUOTES);
+        let is_spaced = after.starts_with(char::is_whitespace);
         // In `user ::1`, the colon belongs to the next word.
         let operator = operator_at(after.trim_start()).filter(|it| !is_spaced || it.0 != ":");
         if let Some((sign, operator)) = operator.filter(|_| is_name(field)) {
             let value = &after.trim_start()[sign.len()..];
             let is_own = Target::parse(field).is_ok_and(|it| it.field().is_none());
             if is_own || self.names.has_field(field)? {
-                (self.rest, self.follows_field) = (value.trim_start(), true);
+                self.rest = value.trim_start();
+                self.follows_field = true;
                 return self.condition(field, sign, operator);
             }
             let unknown = format!("no record has a field {field:?}");

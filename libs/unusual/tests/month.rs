@@ -37,7 +37,9 @@ impl Random {
         if mean > 30.0 {
             return (mean + mean.sqrt() * self.normal()).round() as u64;
         }
-        let (limit, mut product, mut count) = ((-mean).exp(), self.uniform(), 0);
+        let limit = (-mean).exp();
+        let mut product = self.uniform();
+        let mut count = 0;
         while product > limit {
             (product, count) = (product * self.uniform(), count + 1);
         }
@@ -84,7 +86,8 @@ impl Client {
         // Clocks change at noon, so that no job is skipped.
         let is_summer = at_s + self.zone_s >= SUMMER_DAY * DAY_S + 12 * HOUR_S;
         let local_s = at_s + self.zone_s + if is_summer { HOUR_S } else { 0 };
-        let (weekday, time_s) = (local_s / DAY_S % 7, local_s % DAY_S);
+        let weekday = local_s / DAY_S % 7;
+        let time_s = local_s % DAY_S;
         if time_s == 0 {
             self.day_factor = random.factor(0.2);
             self.delay_s = (random.uniform() * 2400.0) as i64;
@@ -115,7 +118,8 @@ impl Client {
 
     fn activity(&mut self, at_s: i64, random: &mut Random) -> Activity {
         let expected = self.expected(at_s, random);
-        let (writes, reads) = (random.poisson(expected), random.poisson(expected));
+        let writes = random.poisson(expected);
+        let reads = random.poisson(expected);
         // One step in 500 has a slow disk, and one in 1,000 a client that repeats a refused request.
         let latency_us = if random.uniform() < 0.002 { 40_000.0 } else { 2000.0 };
         let repeated = if expected > 0.0 && random.uniform() < 0.001 { 20.0 } else { 0.0 };
@@ -142,14 +146,16 @@ fn simulate(
     let mut random = Random(seed);
     let client = |number: usize| {
         let habit = HABITS[number % HABITS.len()];
-        let (name, round) = (format!("{habit:?}{number}"), number / HABITS.len());
+        let name = format!("{habit:?}{number}");
+        let round = number / HABITS.len();
         let subject = [Subject::Token, Subject::Collection][round % 2](name);
         let rate = [100.0, 30.0, 1.0, 3000.0, 10_000.0, 0.2, 5.0, 500.0][round % 8];
         let zone_s = (random.uniform() * 24.0) as i64 * HOUR_S;
         Client { subject, habit, rate, zone_s, day_factor: 1.0, delay_s: 0, session: (0, 0.0) }
     };
     let mut clients: Vec<Client> = (0..count).map(client).collect();
-    let (mut watch, mut incidents) = (Watch::default(), Vec::new());
+    let mut watch = Watch::default();
+    let mut incidents = Vec::new();
     let stopped_s = RESTART_DAY * DAY_S + 10 * HOUR_S + 4 * STEP_S;
     for at_s in (0..END_S).step_by(STEP_S as usize) {
         if at_s == stopped_s {

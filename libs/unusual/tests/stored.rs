@@ -38,7 +38,8 @@ fn each_group_has_its_own_episodes_within_the_period_of_the_question() {
         let strong = episodes.into_iter().filter(|it| it.is_strong);
         Vec::from_iter(strong.map(|it| (it.from, it.to, it.seen, it.usual)))
     };
-    let (burst, silence) = ((time(230), time(231), 200, 1), (time(250), time(360), 0, 660));
+    let burst = (time(230), time(231), 200, 1);
+    let silence = (time(250), time(360), 0, 660);
     assert_eq!(strong(None, None), [burst, silence]);
     assert_eq!(strong(Some(340), None), [silence]);
     assert_eq!(strong(None, Some(240)), [burst]);

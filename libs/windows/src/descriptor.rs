@@ -96,7 +96,8 @@ pub fn with_user<T>(act: impl FnOnce(&TOKEN_USER) -> T) -> io::Result<T> {
     // SAFETY: the call has opened the handle, and nothing else closes it.
     let token = unsafe { OwnedHandle::from_raw_handle(token) };
     let mut user = [0_u64; USER_WORDS];
-    let (bytes, mut used) = (size_of_val(&user) as u32, 0);
+    let bytes = size_of_val(&user) as u32;
+    let mut used = 0;
     // SAFETY: `user` is valid for writes of `bytes` bytes.
     let done = unsafe {
         let user = user.as_mut_ptr().cast();

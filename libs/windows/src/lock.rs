@@ -29,7 +29,8 @@ pub enum Locking {
 #[allow(unsafe_code, reason = "a call of the system")]
 pub fn try_lock(file: &File, locking: Locking) -> io::Result<bool> {
     let exclusive = if locking == Locking::Exclusive { LOCKFILE_EXCLUSIVE_LOCK } else { 0 };
-    let (flags, mut place) = (exclusive | LOCKFILE_FAIL_IMMEDIATELY, place());
+    let flags = exclusive | LOCKFILE_FAIL_IMMEDIATELY;
+    let mut place = place();
     // SAFETY: the handle is open, and `place` is valid during the call. The call does not continue later, because files of the
     // standard library are opened for synchronous use.
     let done = unsafe { LockFileEx(file.as_raw_handle(), flags, 0, 1, 0, &mut place) };

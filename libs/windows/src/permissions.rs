@@ -31,7 +31,8 @@ const DENIES: u8 = 1;
 /// Creates a private file, and opens it for reading and writing. Fails if it exists.
 #[allow(unsafe_code, reason = "calls of the system")]
 pub fn create_private_file(path: &Path) -> io::Result<File> {
-    let (path, private) = (long(path)?, Private::new(Kind::File)?);
+    let path = long(path)?;
+    let private = Private::new(Kind::File)?;
     let attributes = private.attributes();
     // As the standard library does, so that the file can be renamed and deleted while it is open.
     let share = FILE_SHARE_READ | FILE_SHARE_WRITE | FILE_SHARE_DELETE;
@@ -57,7 +58,8 @@ pub fn create_private_file(path: &Path) -> io::Result<File> {
 /// Creates a private folder. Everything that is created in it later is private, too.
 #[allow(unsafe_code, reason = "a call of the system")]
 pub fn create_private_dir(path: &Path) -> io::Result<()> {
-    let (path, private) = (long(path)?, Private::new(Kind::Folder)?);
+    let path = long(path)?;
+    let private = Private::new(Kind::Folder)?;
     let attributes = private.attributes();
     // SAFETY: the path ends with a zero, and `attributes` is valid during the call.
     let done = unsafe { CreateDirectoryW(path.as_ptr(), &attributes) };
@@ -67,7 +69,8 @@ pub fn create_private_dir(path: &Path) -> io::Result<()> {
 /// Makes an existing file private.
 #[allow(unsafe_code, reason = "a call of the system")]
 pub fn make_private(path: &Path) -> io::Result<()> {
-    let (path, private) = (long(path)?, Private::new(Kind::File)?);
+    let path = long(path)?;
+    let private = Private::new(Kind::File)?;
     let replaced = DACL_SECURITY_INFORMATION | PROTECTED_DACL_SECURITY_INFORMATION;
     // SAFETY: the path ends with a zero, and the descriptor is valid during the call.
     let done = unsafe { SetFileSecurityW(path.as_ptr(), replaced, private.descriptor()) };
@@ -78,7 +81,9 @@ pub fn make_private(path: &Path) -> io::Result<()> {
 #[allow(unsafe_code, reason = "calls of the system")]
 pub fn is_private(path: &Path) -> io::Result<bool> {
     let path = long(path)?;
-    let (mut owner, mut list, mut descriptor) = (null_mut(), null_mut::<ACL>(), null_mut());
+    let mut owner = null_mut();
+    let mut list = null_mut::<ACL>();
+    let mut descriptor = null_mut();
     // SAFETY: the path ends with a zero, the three results are valid for writes, and the others are not wanted.
     let code = unsafe {
         GetNamedSecurityInfoW(

@@ -54,8 +54,10 @@ impl Service {
     /// Reports to the service manager that this process runs. The manager calls `stop` to end it. Returns `None` if something
     /// else has started the process.
     pub fn begin(stop: impl Fn() + Send + 'static) -> Option<Service> {
-        let ((is_running, runs), events) = (channel(), channel());
-        let (is_asked, sender) = (Arc::new(AtomicBool::new(false)), events.0.clone());
+        let (is_running, runs) = channel();
+        let events = channel();
+        let is_asked = Arc::new(AtomicBool::new(false));
+        let sender = events.0.clone();
         let asked = is_asked.clone();
         let stop = Box::new(move || {
             asked.store(true, Ordering::Release);

@@ -29,7 +29,8 @@ pub fn parse(text: &str, path: &Path) -> Result<Config> {
         for (section, settings) in part.parse::<Table>().map_err(|error| invalid(start, error))? {
             let settings = settings.as_table().ok_or_else(|| refuse(start, "expected a table"))?;
             for (name, value) in settings {
-                let (earlier, default) = (&mut merged[&section][name], &defaults[&section][name]);
+                let earlier = &mut merged[&section][name];
+                let default = &defaults[&section][name];
                 // A snippet above the output of `--print-config` would have no effect.
                 if value == default && earlier != default {
                     let what = format!(
@@ -46,7 +47,9 @@ pub fn parse(text: &str, path: &Path) -> Result<Config> {
 
 /// Cuts `text` before each line that begins a section. Returns the parts with their offsets.
 fn tables_of(text: &str) -> Vec<(usize, &str)> {
-    let (mut parts, mut start, mut end) = (Vec::new(), 0, 0);
+    let mut parts = Vec::new();
+    let mut start = 0;
+    let mut end = 0;
     for line in text.split_inclusive('\n') {
         let header = line.trim_start().strip_prefix('[').and_then(|rest| rest.split_once(']'));
         if header.is_some_and(|(name, _)| SETTINGS.iter().any(|it| it.section == name.trim())) {

@@ -70,7 +70,8 @@ pub fn check_request<B>(
     settings: &ServerSettings,
     has_tls: bool,
 ) -> Result<()> {
-    let (uri, headers) = (request.uri(), request.headers());
+    let uri = request.uri();
+    let headers = request.headers();
     let mut given = headers.get_all(HOST).iter();
     let named = match (given.next(), given.next()) {
         // RFC 9112 section 3.2. HTTP/1.0 does not need the header.

@@ -449,7 +449,8 @@ impl Config {
                 _ => true,
             };
             if !is_positive {
-                let (section, name) = (setting.section, setting.name);
+                let section = setting.section;
+                let name = setting.name;
                 return Err(Error::invalid(format!("{section}.{name} must be more than 0")));
             }
         }
@@ -542,7 +543,8 @@ impl Config {
     /// The address on which a node of a cluster listens for clients. A host name is the public name of its machine, which
     /// can be a loopback address there, or belong to a router. So the node listens on all addresses, if it may.
     pub fn node_listen_address(&self) -> Result<SocketAddr> {
-        let (address, listen) = (self.listen_address()?, &self.server.listen);
+        let address = self.listen_address()?;
+        let listen = &self.server.listen;
         let is_name = listen.parse::<SocketAddr>().is_err() && !listen.starts_with("localhost:");
         match is_name && self.may_be_public() {
             true => wildcard::with_port_of(listen),
@@ -610,7 +612,8 @@ mod tests {
         for setting in SETTINGS {
             let Setting { section, name, about, changes } = setting;
             let about: Vec<&str> = about.iter().map(|line| line.trim()).collect();
-            let (value, about) = (defaults.value(setting), about.join(" "));
+            let value = defaults.value(setting);
+            let about = about.join(" ");
             table.push_str(&format!("| `{section}.{name}` | `{value}` | {changes} | {about} |\n"));
         }
         table

@@ -210,7 +210,8 @@ async fn read_on_threads<Q: Send + 'static, R: Message + Default + 'static>(
     let mut reading = Vec::new();
     while !requests.is_empty() {
         let next: Vec<_> = requests.drain(..requests.len().min(in_turn)).collect();
-        let (count, bytes) = (next.len(), bytes.clone());
+        let count = next.len();
+        let bytes = bytes.clone();
         let results = app.call(move |app| read_in_turn(app, &next, read, &bytes));
         reading.push(async move {
             // If these reads fail together, their results are empty, as if each had failed.

@@ -232,7 +232,8 @@ mod tests {
             let cursor = follow.then(|| blockdb::Timestamp::from_micros(0).to_string());
             let request = v1::FeedRequest { scope, cursor, follow, ..Default::default() };
             let mut messages = feed(&app, Form::Cbor, false, request).await.unwrap().into_inner();
-            let (mut all, mut largest) = (0, 0);
+            let mut all = 0;
+            let mut largest = 0;
             while all < 10 {
                 let count = messages.next().await.unwrap().unwrap().events.len();
                 (all, largest) = (all + count, largest.max(count));

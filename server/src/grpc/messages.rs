@@ -25,7 +25,8 @@ impl<T: Message, I: Iterator<Item = Result<T>>> Groups<T, I> {
     /// Returns the items of the next message: up to `items_max`, and no further ones once they have `bytes_wanted`
     /// bytes. The result is empty if there are no more items. Items before an error are returned first.
     pub fn next_group(&mut self, items_max: usize, bytes_wanted: usize) -> Result<Vec<T>> {
-        let (mut group, mut bytes) = (Vec::new(), 0);
+        let mut group = Vec::new();
+        let mut bytes = 0;
         while group.len() < items_max && bytes < bytes_wanted {
             let next = match self.held.take() {
                 Some(held) => held,
@@ -79,7 +80,8 @@ pub fn part<T: Message>(
 
 /// Divides a text into the texts of several messages.
 pub fn divide(text: &str) -> Vec<String> {
-    let (mut parts, mut rest) = (Vec::new(), text);
+    let mut parts = Vec::new();
+    let mut rest = text;
     while rest.len() > ANSWER_BYTES_MAX {
         let (part, next) = rest.split_at(rest.floor_char_boundary(ANSWER_BYTES_MAX));
         parts.push(part.to_owned());

@@ -70,7 +70,8 @@ pub async fn prove_range(
     let Received { app, request, .. } = received;
     stream(&app, move |app, pieces| {
         let end_seq = Some(request.end_seq).filter(|end_seq| *end_seq > 0);
-        let (name, first_seq) = (&request.collection, request.first_seq);
+        let name = &request.collection;
+        let first_seq = request.first_seq;
         let engine = app.reach("scan_verified", name)?;
         app.caller.iter().try_for_each(|it| it.guard.check_listing("scan_verified", name))?;
         let proven = engine.prover().prove_range(name, first_seq, end_seq)?;

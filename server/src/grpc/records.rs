@@ -25,7 +25,8 @@ const QUICK_QUERY_BYTES_MAX: usize = 1 << 10;
 
 /// The collection and the query. `tally` receives what it leaves out, if the request asks for that.
 fn query(request: v1::FindRequest, tally: &Tally) -> Result<(String, FindQuery)> {
-    let (name, counts) = (request.collection.clone(), request.count_left_out);
+    let name = request.collection.clone();
+    let counts = request.count_left_out;
     let query = wire::read_query(request)?;
     Ok((name, if counts { query.tallying(tally) } else { query }))
 }
@@ -52,7 +53,8 @@ pub async fn put(received: Received<v1::PutRequest>) -> Answer<v1::Record> {
     let Received { app, form, request } = received;
     answer(&app, move |app| {
         let document = wire::read_document(request.document)?;
-        let (key, expect) = (&request.key, request.expect);
+        let key = &request.key;
+        let expect = request.expect;
         if let Some(id) = request.transaction {
             let using = app.transactions.using(&id)?;
             let key = using.collection(&request.collection).put(key, document, expect)?;
@@ -265,7 +267,8 @@ pub async fn count(received: Received<v1::CountRequest>) -> Answer<v1::CountResp
         let as_of = wire::read_place(request.as_of)?;
         let all = request.filter.is_none() && as_of == LogBound::Open && !request.all_revisions;
         let query = FindQuery::new(wire::read_object(request.filter)?)?.as_of(as_of);
-        let (query, tally) = (query.all_revisions(request.all_revisions), Tally::default());
+        let query = query.all_revisions(request.all_revisions);
+        let tally = Tally::default();
         let query = if request.count_left_out { query.tallying(&tally) } else { query };
         let count = match &request.transaction {
             Some(id) => app.transactions.using(id)?.collection(name).find_as(query).count(),
@@ -280,7 +283,8 @@ pub async fn count(received: Received<v1::CountRequest>) -> Answer<v1::CountResp
 pub async fn changes(received: Received<v1::ChangesRequest>) -> Answer<Answers<v1::Records>> {
     let Received { app, form, request } = received;
     records(&app, form, request.until.is_some(), move |app| {
-        let (after, until) = (wire::read_place(request.after)?, wire::read_place(request.until)?);
+        let after = wire::read_place(request.after)?;
+        let until = wire::read_place(request.until)?;
         let name = &request.collection;
         let engine = app.reach("changes", name)?;
         Snapshot::of_changes(engine, name, Span { after, until }).map(Listed::of_snapshot)

@@ -59,7 +59,8 @@ fn run(
         };
         Ok(v1::OperationResult { result: Some(told) })
     });
-    let (transaction, timestamp) = (done.transaction, done.timestamp);
+    let transaction = done.transaction;
+    let timestamp = done.timestamp;
     Ok((v1::TransactResponse { transaction, timestamp, results: Vec::new() }, results))
 }
 

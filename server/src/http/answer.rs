@@ -65,7 +65,8 @@ pub fn with(mut response: Response, name: HeaderName, value: &str) -> Response {
 
 /// The path of a record.
 pub fn place_of(record: &Record) -> String {
-    let (collection, key) = (&record.collection, utf8_percent_encode(&record.key, SEGMENT));
+    let collection = &record.collection;
+    let key = utf8_percent_encode(&record.key, SEGMENT);
     if [".", ".."].contains(&&*record.key) {
         // Clients remove these segments from a path (RFC 3986 section 5.2.4), so the key goes into the query.
         return format!("/v1/collections/{collection}/records?key={key}");

@@ -48,7 +48,8 @@ pub fn read_query(route: &Route, query: &str) -> Result<Vec<(String, String)>> {
     let mut found: Vec<(String, String)> = Vec::new();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        let (name, value) = (decode(name)?, decode(value)?);
+        let name = decode(name)?;
+        let value = decode(value)?;
         let Some(param) = route.query_param(&name) else {
             let known: Vec<&str> = route.query_names().collect();
             let known = match known.is_empty() {

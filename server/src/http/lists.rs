@@ -59,8 +59,11 @@ impl Part {
         begin: String,
         mut items: impl Iterator<Item = Result<Item>>,
     ) -> impl Iterator<Item = Result<String>> {
-        let (mut before, mut is_complete) = (begin + "[", false);
-        let (mut count, mut bytes, mut cursor) = (0, 0, None);
+        let mut before = begin + "[";
+        let mut is_complete = false;
+        let mut count = 0;
+        let mut bytes = 0;
+        let mut cursor = None;
         std::iter::from_fn(move || {
             if is_complete {
                 return None;

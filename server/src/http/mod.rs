@@ -77,7 +77,9 @@ pub fn router(app: App) -> Router {
     for route in routes {
         let filter = MethodFilter::try_from(route.method.clone());
         let filter = filter.expect("routes have methods that the router knows");
-        let (path, route, shared) = (route.path.clone(), Arc::new(route), shared.clone());
+        let path = route.path.clone();
+        let route = Arc::new(route);
+        let shared = shared.clone();
         let serve = move |request| serve(route.clone(), shared.clone(), request);
         router = router.route(&path, on(filter, serve));
     }
@@ -152,7 +154,8 @@ async fn unknown(request: Request) -> Problem {
 }
 
 async fn wrong_method(request: Request) -> Problem {
-    let (method, path) = (request.method(), request.uri().path());
+    let method = request.method();
+    let path = request.uri().path();
     let detail = format!("{path} does not support {method}; the header Allow lists its methods");
     Problem::new(StatusCode::METHOD_NOT_ALLOWED, Error::new(Code::Unsupported, detail))
 }

@@ -25,7 +25,8 @@ const OF_CONNECTIONS: [(u16, &str, &str); 2] = [
 
 /// Builds the document.
 pub fn document(routes: &[Route]) -> Value {
-    let (mut paths, mut problems) = (Map::new(), Map::new());
+    let mut paths = Map::new();
+    let mut problems = Map::new();
     let mut schemas = schema::components();
     for route in routes {
         let route = &with_named_results(route.clone(), &mut schemas);

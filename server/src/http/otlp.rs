@@ -168,7 +168,8 @@ async fn receive(shared: &Shared, format: Format, request: Request) -> Result<St
     let app = shared.app.of(request.extensions())?;
     let name = collection_of(format.signal, request.headers(), app.tenant());
     validate_name(&name).map_err(|error| error.note(format!("check the header {COLLECTION}")))?;
-    let (mut room, limits) = (shared.room(&app), limits::current());
+    let mut room = shared.room(&app);
+    let limits = limits::current();
     let bytes_max = bytes_max(&app, &limits);
     let body = read_body(request.into_body(), format.protocol, bytes_max).await;
     let body = body.inspect_err(|error| log_refusal(&name, error))?;
@@ -249,7 +250,8 @@ fn bytes_max(app: &App, limits: &Limits) -> u64 {
 }
 
 async fn read_body(body: Body, protocol: Protocol, bytes_max: u64) -> Result<Vec<u8>> {
-    let (mut chunks, mut bytes) = (body.into_data_stream(), Vec::new());
+    let mut chunks = body.into_data_stream();
+    let mut bytes = Vec::new();
     while let Some(chunk) = chunks.next().await {
         bytes.extend_from_slice(&chunk.map_err(|error| broken_off(&error))?);
         let length = match protocol {

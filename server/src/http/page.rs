@@ -37,22 +37,26 @@ pub fn render(routes: &[Route]) -> String {
     }
     page.push_str("<h2>Routes</h2>\n");
     for route in routes {
-        let (method, path) = (&route.method, template(&route.path));
+        let method = &route.method;
+        let path = template(&route.path);
         page += &format!("<details id=\"{}\"><summary><b>{method}</b>", route.name);
         page += &format!(" {path}</summary><p>{}</p><table>", escaped(&route.summary));
         for param in &route.params {
-            let (name, about) = (&param.name, escaped(&param.about));
+            let name = &param.name;
+            let about = escaped(&param.about);
             page += &format!("<tr><td><code>{name}</code><td>{about}");
         }
         for reply in &route.replies {
-            let (status, about) = (reply.status, escaped(&reply.about));
+            let status = reply.status;
+            let about = escaped(&reply.about);
             page += &format!("<tr><td>{status}<td>{about}");
         }
         page.push_str("</table></details>\n");
     }
     page.push_str("<h2>Errors</h2>\n<table>\n");
     for code in Code::ALL.iter().filter(|code| code.http_status() > 0) {
-        let (status, again) = (code.http_status(), if code.retryable() { "try again" } else { "" });
+        let status = code.http_status();
+        let again = if code.retryable() { "try again" } else { "" };
         let title = title(*code);
         page += &format!("<tr id=\"{code}\"><td>{status}<td><code>{code}</code>");
         page += &format!("<td>{title}<td>{again}\n");

@@ -54,7 +54,8 @@ where
     I: Iterator<Item = Result<T>> + Send + 'static,
 {
     let begin = move |app: &App| {
-        let (mut parts, mut text) = (open(app)?, Vec::new());
+        let mut parts = open(app)?;
+        let mut text = Vec::new();
         while text.len() < TEXT_BYTES_MAX {
             match parts.next() {
                 Some(part) => text.extend_from_slice(part?.as_ref()),

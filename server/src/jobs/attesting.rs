@@ -33,7 +33,8 @@ pub struct Attesting {
 impl Attesting {
     /// Begins before anyone was asked.
     pub fn new(db: Db, config: Arc<ArcSwap<Config>>) -> Arc<Self> {
-        let (witnesses, published) = (Arc::default(), Arc::default());
+        let witnesses = Arc::default();
+        let published = Arc::default();
         Arc::new(Attesting { db, config, witnesses, published, timestamping: Standing::default() })
     }
 
@@ -73,7 +74,8 @@ impl Attesting {
 
     /// What is wrong with the witnesses and the time-stamping authority.
     pub fn complaints(&self) -> Vec<String> {
-        let (witnesses, now) = (self.witnesses.load(), Instant::now());
+        let witnesses = self.witnesses.load();
+        let now = Instant::now();
         let complaints = witnesses.iter().filter_map(|witness| witness.complaint(now));
         complaints.chain(self.timestamping.complaint(now)).collect()
     }

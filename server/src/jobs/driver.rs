@@ -41,7 +41,8 @@ pub trait Job: Sized + Send {
 
 /// Runs a job for `group` until the future is dropped.
 pub async fn drive<J: Job>(group: &Attesting) {
-    let (mut settings, mut job) = (J::Settings::default(), None::<J>);
+    let mut settings = J::Settings::default();
+    let mut job = None::<J>;
     loop {
         let wait = job.as_ref().map_or_else(|| beat::until_next(LOOK), J::until_next_turn);
         sleep(wait).await;

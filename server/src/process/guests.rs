@@ -52,7 +52,8 @@ impl GuestServer for Guests {
             idle_ms: IDLE_MS_MAX,
             ..Limits::default()
         };
-        let (db, config) = (Db::of_database(database)?, Config { limits, ..Config::default() });
+        let db = Db::of_database(database)?;
+        let config = Config { limits, ..Config::default() };
         let tls = Arc::new(Tls::new(&config.tls)?);
         let access = Arc::new(Access::of_guests(&db)?);
         let app = App::with_access(db, access, None, &config.limits);
@@ -90,7 +91,8 @@ impl GuestServer for Guests {
             Participant::Command => COMMAND_ENDS_WITHIN,
             Participant::Program | Participant::Server { .. } => ENDS_WITHIN,
         };
-        let (runtime, connections) = (Some(runtime), Some(connections));
+        let runtime = Some(runtime);
+        let connections = Some(connections);
         Ok(Box::new(Serving { runtime, running, connections, ends_within }))
     }
 }
@@ -115,7 +117,8 @@ impl Drop for Serving {
         // Guests repeat the calls that end here. The next owner recognises those that were executed.
         self.running.enter(Phase::Ending);
         self.running.database().end_waits();
-        let (running, ends_within) = (self.running.clone(), self.ends_within);
+        let running = self.running.clone();
+        let ends_within = self.ends_within;
         let (ended, end) = mpsc::channel::<()>();
         spawn_on(runtime.handle(), async move {
             let _ended = ended;

@@ -136,7 +136,8 @@ async fn serve_node(
     loop {
         // Open the database, and serve it until the shutdown, or until this node needs the data of
         // another one.
-        let (opening, place) = (options.clone().share_resources().as_member(), dir.clone());
+        let opening = options.clone().share_resources().as_member();
+        let place = dir.clone();
         let opening = spawn_blocking(move || opening.open(place));
         let Some(db) = unless_asked_to_end(&mut signals, opening).await? else { return Ok(()) };
         let database = db.database().clone();
@@ -178,9 +179,11 @@ async fn serve_node(
 fn differing_addresses(own: &Member, request: &JoinRequest) -> Vec<String> {
     const ADVICE: &str = "To change its address, remove the node and join again";
     let port = |address: &str| address.rsplit(':').next().map(str::to_owned);
-    let (peers, clients) = (own.peer_address(), own.client_address());
+    let peers = own.peer_address();
+    let clients = own.client_address();
     let mut warnings = Vec::new();
-    let (asked, listens) = (&request.peer_address, &request.client_address);
+    let asked = &request.peer_address;
+    let listens = &request.client_address;
     if asked != peers && asked != cluster::PEER_ADDRESS_DEFAULT {
         warnings.push(format!(
             "--peer-listen {asked} has no effect: the other nodes know this one by {peers}. {ADVICE}"
@@ -365,7 +368,8 @@ fn tell_opening(db: &Db) {
 #[cfg(feature = "console")]
 fn tell_console(server: &Server) {
     let has_tls = !server.running().config.load().tls.certificate.is_empty();
-    let (scheme, address) = (if has_tls { "https" } else { "http" }, server.address());
+    let scheme = if has_tls { "https" } else { "http" };
+    let address = server.address();
     let host = match address.ip().is_unspecified() {
         true => format!("localhost:{}", address.port()),
         false => address.to_string(),
@@ -407,7 +411,8 @@ mod tests {
     fn a_node_that_is_started_with_other_addresses_is_warned() {
         let own = Member::new("db1:7431", "db1:7430").unwrap();
         let warnings = |peer: &str, client: &str| {
-            let (peer_address, client_address) = (peer.to_owned(), client.to_owned());
+            let peer_address = peer.to_owned();
+            let client_address = client.to_owned();
             let request = JoinRequest { peer_address, client_address, ..JoinRequest::default() };
             differing_addresses(&own, &request)
         };

@@ -75,7 +75,8 @@ impl Server {
             if is_node { config.node_listen_address()? } else { config.listen_address()? };
         let cluster = match is_node {
             true => {
-                let (database, access) = (db.database().clone(), access.clone());
+                let database = db.database().clone();
+                let access = access.clone();
                 let starting = Cluster::start(database, tls.clone(), access, &config);
                 match starting.await? {
                     Ok(cluster) => Some(Arc::new(cluster)),

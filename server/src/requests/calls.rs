@@ -75,7 +75,9 @@ impl App {
         ends_with_client: bool,
         act: impl FnOnce(&App) -> Result<T> + Send + 'static,
     ) -> Task<Result<T>> {
-        let (app, left_ms, written) = (self.clone(), deadline::left_ms(), Written::of_task());
+        let app = self.clone();
+        let left_ms = deadline::left_ms();
+        let written = Written::of_task();
         spawn_blocking(move || {
             let _held = place;
             let act = || app.transactions.inside(app.inside.as_deref(), || act(&app));
@@ -152,7 +154,8 @@ impl App {
         &self,
         act: impl FnOnce(&App) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let (app, written) = (self.clone(), Written::of_task());
+        let app = self.clone();
+        let written = Written::of_task();
         let act = move || noted(written.as_ref(), || act(&app));
         let done = spawn_blocking(act).await;
         done.unwrap_or_else(|ended| std::panic::resume_unwind(ended.into_panic()))

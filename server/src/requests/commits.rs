@@ -43,8 +43,8 @@ impl Commits {
         let listener = self.news.subscribe();
         let mut is_running = self.is_running.lock().unwrap_or_else(PoisonError::into_inner);
         if !*is_running {
-            let (commits, seen) =
-                (self.clone(), self.signal.as_ref().map_or(0, CommitSignal::seen));
+            let commits = self.clone();
+            let seen = self.signal.as_ref().map_or(0, CommitSignal::seen);
             let thread = std::thread::Builder::new().name("feeds".to_owned());
             thread.spawn(move || commits.run(seen)).map_err(|error| {
                 Error::new(Code::Unavailable, format!("cannot start a thread for feeds: {error}"))

@@ -33,7 +33,8 @@ struct Tally {
 impl Tally {
     fn take(&self) -> Activity {
         let take = |count: &AtomicU64| count.swap(0, Relaxed);
-        let (writes, reads) = (take(&self.writes), take(&self.reads));
+        let writes = take(&self.writes);
+        let reads = take(&self.reads);
         Activity {
             writes: Some(writes),
             reads: Some(reads),
@@ -93,7 +94,8 @@ impl Traffic {
 
     /// Counts for these subjects from now on, and for new tokens.
     pub fn count_for<'s>(&self, subjects: impl Iterator<Item = &'s Subject>) {
-        let (mut tokens, mut collections) = (HashSet::new(), HashSet::new());
+        let mut tokens = HashSet::new();
+        let mut collections = HashSet::new();
         for subject in subjects {
             match subject {
                 Subject::Token(name) => _ = tokens.insert(name),

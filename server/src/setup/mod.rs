@@ -211,7 +211,8 @@ fn write_database(
 
 fn write_access(folder: &NewFolder<'_>, choices: &Choices, db: &Db) -> Result<()> {
     for (name, role, file) in TOKENS {
-        let (name, roles) = (name.to_owned(), vec![role.to_owned()]);
+        let name = name.to_owned();
+        let roles = vec![role.to_owned()];
         let request = AccessRequest::CreateToken(NewToken { name, roles, ..NewToken::default() });
         let Answer::Issued(issued) = db.manage_access(&request)? else {
             return Err(Error::new(Code::Internal, "the database has issued no token"));

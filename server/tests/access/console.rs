@@ -41,7 +41,8 @@ fn a_caller_learns_the_own_permissions_and_each_route_demands_its_own() {
     let tenant = NewTenant { name: "acme".to_owned(), ..NewTenant::default() };
     served.db.manage_access(&AccessRequest::SetTenant(tenant)).unwrap();
     served.db.create_collection("acme.orders", Default::default()).unwrap();
-    let (roles, tenant) = (vec!["reader".to_owned()], Some("acme".to_owned()));
+    let roles = vec!["reader".to_owned()];
+    let tenant = Some("acme".to_owned());
     let reader =
         served.issue(NewToken { name: "ada".into(), roles, tenant, ..NewToken::default() });
     let auditor = served.token("eve", "auditor", "*");

@@ -14,7 +14,8 @@ use crate::serving::{Served, config};
 /// Adds a master key to the end of the file `master.key` in `dir`, as an operator does. Returns this key.
 #[allow(clippy::disallowed_methods, reason = "a file of the operator's, not the database's")]
 pub fn add_master_key(dir: &Path) -> String {
-    let (path, key) = (dir.join("master.key"), MasterKey::generate().to_string());
+    let path = dir.join("master.key");
+    let key = MasterKey::generate().to_string();
     let before = std::fs::read_to_string(&path).unwrap_or_default();
     std::fs::write(&path, format!("{before}{key}\n")).unwrap();
     key
@@ -53,7 +54,8 @@ impl Served {
 
     pub fn token(&self, name: &str, role: &str, on: &str) -> String {
         let on = vec![Pattern::parse(on).unwrap()];
-        let (name, roles) = (name.to_owned(), vec![role.to_owned()]);
+        let name = name.to_owned();
+        let roles = vec![role.to_owned()];
         self.issue(NewToken { name, roles, on, ..NewToken::default() })
     }
 
@@ -85,7 +87,8 @@ impl Served {
              content-length: {length}\r\n\r\n{body}"
         )
         .unwrap();
-        let (mut reader, mut line) = (BufReader::new(stream), String::new());
+        let mut reader = BufReader::new(stream);
+        let mut line = String::new();
         reader.read_line(&mut line).unwrap();
         (line.split(' ').nth(1).unwrap().parse().unwrap(), reader)
     }

@@ -262,7 +262,8 @@ fn request(served: &Served, token: &str, operation: &Operation) -> Option<u16> {
     let (method, route) = operation.http?.split_once(' ').unwrap();
     let headers = format!("authorization: Bearer {token}\r\ncontent-type: application/json\r\n");
     let own = served.db.collection("events");
-    let (mut path, mut headers) = (format!("/v1{route}"), headers);
+    let mut path = format!("/v1{route}");
+    let mut headers = headers;
     let name = name_of(operation);
     let mut collection = "events".to_owned();
     let body = match name.as_str() {

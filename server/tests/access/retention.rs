@@ -7,7 +7,8 @@ use crate::serving::Served;
 
 /// A token with several roles.
 pub fn token_with(served: &Served, roles: &[&str]) -> String {
-    let (name, on) = (format!("the-{}", roles.join("-")), vec![Pattern::parse("*").unwrap()]);
+    let name = format!("the-{}", roles.join("-"));
+    let on = vec![Pattern::parse("*").unwrap()];
     let roles = roles.iter().map(|role| (*role).to_owned()).collect();
     served.issue(NewToken { name, roles, on, ..NewToken::default() })
 }

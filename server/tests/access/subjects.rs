@@ -27,7 +27,9 @@ fn with_tenants() -> Served {
 }
 
 fn of_acme(served: &Served, role: &str) -> Db {
-    let (name, roles, tenant) = (role.to_owned(), vec![role.to_owned()], Some("acme".to_owned()));
+    let name = role.to_owned();
+    let roles = vec![role.to_owned()];
+    let tenant = Some("acme".to_owned());
     served.connect(&served.issue(NewToken { name, roles, tenant, ..NewToken::default() })).unwrap()
 }
 
@@ -44,7 +46,8 @@ fn found_by(db: &Db) -> Vec<String> {
 #[test]
 fn a_tenant_exports_and_erases_only_its_own_records() {
     let served = with_tenants();
-    let (reader, eraser) = (of_acme(&served, "reader"), of_acme(&served, "eraser"));
+    let reader = of_acme(&served, "reader");
+    let eraser = of_acme(&served, "eraser");
     assert_eq!(found_by(&reader), NAMES[..2]);
     let refusals = [
         eraser.export_subject(ADA, &SubjectOptions::default()).map(drop),

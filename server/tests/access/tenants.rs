@@ -23,7 +23,8 @@ const BETWEEN_READS: Duration = Duration::from_millis(2);
 fn tenant(served: &Served, name: &str, requests_per_second: Option<u32>) -> String {
     let tenant = NewTenant { name: name.to_owned(), requests_per_second, ..NewTenant::default() };
     served.db.manage_access(&AccessRequest::SetTenant(tenant)).unwrap();
-    let (roles, tenant) = (vec!["writer".to_owned()], Some(name.to_owned()));
+    let roles = vec!["writer".to_owned()];
+    let tenant = Some(name.to_owned());
     served.issue(NewToken { name: format!("{name}-app"), roles, tenant, ..NewToken::default() })
 }
 
@@ -44,7 +45,9 @@ fn send(address: SocketAddr, token: &str, request: &str, body: &[u8], patience: 
 
 /// Reads single records, with pauses, and returns the latencies at 50 and 99 percent in microseconds.
 fn read(db: &Db) -> [u128; 2] {
-    let (events, begun, mut took) = (db.collection("other.events"), Instant::now(), Vec::new());
+    let events = db.collection("other.events");
+    let begun = Instant::now();
+    let mut took = Vec::new();
     for n in 0.. {
         let key = format!("{:03}", n * 37 % 1000);
         let sent = Instant::now();
@@ -64,7 +67,8 @@ fn read(db: &Db) -> [u128; 2] {
 fn administer(db: &Db, ends: &AtomicBool) -> Duration {
     let mut longest = Duration::ZERO;
     for n in 0.. {
-        let (name, roles) = (format!("token-{n}"), vec!["reader".to_owned()]);
+        let name = format!("token-{n}");
+        let roles = vec!["reader".to_owned()];
         let new = NewToken { name: name.clone(), roles, ..NewToken::default() };
         for act in [
             AccessRequest::CreateToken(new),
@@ -115,7 +119,8 @@ fn one_tenant_at_its_limits_hardly_delays_the_others() {
     let (disturbed, longest) = std::thread::scope(|scope| {
         for number in 0..64 {
             let (request, body) = kinds[number % kinds.len()];
-            let (ends, bad) = (&ends, &bad);
+            let ends = &ends;
+            let bad = &bad;
             scope.spawn(move || {
                 while !ends.load(Ordering::Relaxed) {
                     // Some clients leave before the answer.
@@ -133,7 +138,8 @@ fn one_tenant_at_its_limits_hardly_delays_the_others() {
         ends.store(true, Ordering::Relaxed);
         (disturbed, managing.join().unwrap())
     });
-    let (p99_max, longest_ms) = (10 * usual[1], longest.as_millis());
+    let p99_max = 10 * usual[1];
+    let longest_ms = longest.as_millis();
     println!("                                 alone   next to the other tenant      limit");
     println!("read of one record, p50, us {:>10} {:>26}", usual[0], disturbed[0]);
     println!("read of one record, p99, us {:>10} {:>26} {p99_max:>10}", usual[1], disturbed[1]);

@@ -78,7 +78,8 @@ fn without_a_token_only_health_is_answered() {
     }
     let header =
         |role: &str| format!("authorization: Bearer {}\r\n", served.token(role, role, "*"));
-    let (reader, operator) = (header("reader"), header("operator"));
+    let reader = header("reader");
+    let operator = header("operator");
     assert_eq!(served.ask("GET", "/metrics", &reader, "").0, 403);
     assert_eq!(served.ask("GET", "/metrics", &operator, "").0, 200);
     let mut text = String::new();
@@ -130,7 +131,8 @@ fn web_tokens_of_the_configured_provider_are_accepted_and_no_others() {
         let pkcs8 = Ed25519KeyPair::generate_pkcs8(&SystemRandom::new()).unwrap();
         Ed25519KeyPair::from_pkcs8(pkcs8.as_ref()).unwrap()
     };
-    let (provider, stranger) = (pair(), pair());
+    let provider = pair();
+    let stranger = pair();
     let dir = tempfile::tempdir().unwrap();
     let key = dir.path().join("provider.pem");
     #[allow(clippy::disallowed_methods, reason = "the file of an operator")]

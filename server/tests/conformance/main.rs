@@ -47,7 +47,8 @@ enum Way {
 /// Runs `act` on a new database that trusts its own key.
 fn play<T>(way: Way, act: impl FnOnce(Play<'_>) -> T) -> T {
     let folder = tempfile::tempdir().unwrap();
-    let (data, state) = (folder.path().join("data"), folder.path().join("state"));
+    let data = folder.path().join("data");
+    let state = folder.path().join("state");
     if way == Way::Memory {
         let db = Options::new().state(state).open(":memory:").unwrap();
         return act(Play::new(&db, folder.path()));
@@ -97,7 +98,8 @@ fn scenarios_hold_embedded_in_memory_and_through_a_server() {
                     let answer = play.answer(command);
                     if answer != command.expected {
                         let place = format!("{}.scenario:{}", scenario.name, command.line);
-                        let (text, expected) = (&command.text, command.expected.join("\n"));
+                        let text = &command.text;
+                        let expected = command.expected.join("\n");
                         let answer = answer.join("\n");
                         wrong.push(format!(
                             "{place} ({way:?}): {text}\nexpected:\n{expected}\nanswered:\n{answer}\n"

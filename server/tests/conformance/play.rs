@@ -117,7 +117,8 @@ impl<'a> Play<'a> {
         match operation {
             "check" => {
                 let key = a.text("verifier_key").unwrap_or_else(|| self.verifier_key.clone());
-                let (receipt, since) = (a.bytes("receipt"), a.text("since"));
+                let receipt = a.bytes("receipt");
+                let since = a.text("since");
                 let keys = VerifierKeys::parse(&key)?;
                 let checked = match since {
                     None => blockdb::check(&receipt, &keys)?,
@@ -181,7 +182,8 @@ impl<'a> Play<'a> {
                 }))
             }
             "erase_subject" => {
-                let (subject, reason) = (a.needed("subject"), a.needed("reason"));
+                let subject = a.needed("subject");
+                let reason = a.needed("reason");
                 Answer::of(&db.erase_subject_with(&subject, &reason, &a.subject_options())?)
             }
             "export_subject" => {
@@ -243,7 +245,8 @@ impl<'a> Play<'a> {
         Ok(match &*command.operation {
             "insert" => answer::record(on.insert(a.item())?).into(),
             "put" => {
-                let (key, expect) = (a.needed("key"), a.number("expect"));
+                let key = a.needed("key");
+                let expect = a.number("expect");
                 answer::record(on.put(&key, a.document(), expect)?).into()
             }
             "update" => answer::record(update(on, a)?).into(),
@@ -264,7 +267,8 @@ impl<'a> Play<'a> {
                 Answer::of(&on.insert_many_with(items, options, &mut |_, _| {})?)?
             }
             "get" => {
-                let (key, revision) = (a.needed("key"), a.number("revision"));
+                let key = a.needed("key");
+                let revision = a.number("revision");
                 optional(on.get_given(&key, revision, a.moment())?).into()
             }
             "get_many" => {
@@ -282,7 +286,8 @@ impl<'a> Play<'a> {
             "find" => Answer::records(find(on, a)?.into_iter())?,
             "find_one" => optional(on.find_one(a.object("filter").unwrap_or_default())?).into(),
             "page" => {
-                let (limit, cursor) = (a.number("limit").unwrap_or(100), a.text("cursor"));
+                let limit = a.number("limit").unwrap_or(100);
+                let cursor = a.text("cursor");
                 let page = find(on, a)?.page(limit, cursor.as_deref())?;
                 let mut shown = Object::new();
                 let records = page.records.into_iter().map(answer::record);
@@ -359,7 +364,8 @@ impl<'a> Play<'a> {
                 Answer::records(on.find_verified(a.object("filter").unwrap(), options)?)?
             }
             "count_verified" => {
-                let (filter, sum) = (a.object("filter").unwrap(), a.text("sum"));
+                let filter = a.object("filter").unwrap();
+                let sum = a.text("sum");
                 Answer::of(&on.count_verified(filter, sum.as_deref())?)?
             }
             "describe" => Answer::of(&on.describe()?)?,
@@ -386,7 +392,8 @@ impl<'a> Play<'a> {
             "drop_index" => on.drop_index(&a.needed("name")).map(|()| Answer::Nothing)?,
             "indexes" => Answer::each(on.indexes()?)?,
             "erase" => {
-                let (keys, reason) = (a.texts("keys"), a.needed("reason"));
+                let keys = a.texts("keys");
+                let reason = a.needed("reason");
                 let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
                 let all = a.flag("all_revisions").unwrap_or_default();
                 let revisions = ErasedRevisions::of(a.number("revision"), all);
@@ -394,7 +401,8 @@ impl<'a> Play<'a> {
                 Answer::of(&on.erase(&keys, &EraseOptions { revisions, reason, in_background })?)?
             }
             "hold" => {
-                let (name, keys) = (a.needed("name"), a.texts("keys"));
+                let name = a.needed("name");
+                let keys = a.texts("keys");
                 let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
                 let filter = a.object("filter").as_ref().map(Document::from_value).transpose()?;
                 on.hold(&name, &keys, filter.as_ref()).map(|()| Answer::Nothing)?
@@ -414,7 +422,8 @@ impl<'a> Play<'a> {
 
 /// Changes a record: the function sets the fields in `set`.
 fn update(on: &Collection, a: &mut Arguments) -> Result<Record> {
-    let (key, set) = (a.needed("key"), a.object("set").expect("needs the fields to set"));
+    let key = a.needed("key");
+    let set = a.object("set").expect("needs the fields to set");
     let change = |document: Document| {
         let mut fields = document.try_to_object()?;
         for (name, value) in set.iter() {
@@ -430,7 +439,9 @@ fn update(on: &Collection, a: &mut Arguments) -> Result<Record> {
 
 fn check_answer(keys: &VerifierKeys, a: &mut Arguments) -> Result<Answer> {
     let filter = a.object("filter").as_ref().map(Document::from_value).transpose()?;
-    let (key, since, sum) = (a.text("key"), a.text("since"), a.text("sum"));
+    let key = a.text("key");
+    let since = a.text("since");
+    let sum = a.text("sum");
     let options = AnswerOptions {
         log: CheckOptions { key: key.as_deref(), since: since.as_deref(), ..Default::default() },
         filter: filter.as_ref(),
@@ -486,11 +497,13 @@ fn within(
     Ok(match operation {
         "insert" => Answer::One(on.insert(a.item())?.into()),
         "put" => {
-            let (key, expect) = (a.needed("key"), a.number("expect"));
+            let key = a.needed("key");
+            let expect = a.number("expect");
             Answer::One(on.put(&key, a.document(), expect)?.into())
         }
         "get" => {
-            let (key, locks) = (a.needed("key"), a.flag("for_update").unwrap_or_default());
+            let key = a.needed("key");
+            let locks = a.flag("for_update").unwrap_or_default();
             let found = if locks { on.get_for_update(&key)? } else { on.get(&key)? };
             found.map_or(Value::Null, answer::record).into()
         }

@@ -195,7 +195,8 @@ fn removals_are_counted_for_a_collection_and_for_a_key_without_their_reasons() {
         events.put(key, doc! { "n": 1 }, None).unwrap();
     }
     for key in ["a", "c"] {
-        let (revisions, reason) = (ErasedRevisions::All, format!("request of {key}"));
+        let revisions = ErasedRevisions::All;
+        let reason = format!("request of {key}");
         events.erase(&[key], &EraseOptions { revisions, reason, in_background: true }).unwrap();
     }
     let listed = |query: &str| {

@@ -56,7 +56,8 @@ fn over_http_2_an_answer_that_is_not_read_in_time_is_reset() {
     let runtime = Runtime::new().unwrap();
     let answer = runtime.block_on(async {
         let stream = tokio::net::TcpStream::connect(server.address).await.unwrap();
-        let (executor, io) = (TokioExecutor::new(), TokioIo::new(stream));
+        let executor = TokioExecutor::new();
+        let io = TokioIo::new(stream);
         let (mut client, connection) =
             hyper::client::conn::http2::handshake(executor, io).await.unwrap();
         tokio::spawn(connection);

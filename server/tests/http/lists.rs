@@ -10,7 +10,9 @@ use crate::serving::Served;
 /// Follows the cursors from `path`, which must contain a parameter. Returns the names of all items and the number of
 /// pages.
 fn walk(ask: impl Fn(&str) -> Answer, path: &str, list: &str, name: &str) -> (Vec<String>, usize) {
-    let (mut found, mut count, mut next) = (Vec::new(), 0, path.to_owned());
+    let mut found = Vec::new();
+    let mut count = 0;
+    let mut next = path.to_owned();
     loop {
         let page = ask(&next).json(200);
         let items = page[list].as_array().unwrap().iter();
@@ -99,7 +101,8 @@ fn tokens_are_listed_whole_or_in_pages() {
     Served::start().get("/");
     let server = Served::fresh(|config| config.auth.required = true);
     let issue = |name: &str| {
-        let (name, roles) = (name.to_owned(), vec!["admin".to_owned()]);
+        let name = name.to_owned();
+        let roles = vec!["admin".to_owned()];
         let new = NewToken { name, roles, ..NewToken::default() };
         match server.db.manage_access(&AccessRequest::CreateToken(new)).unwrap() {
             Managed::Issued(issued) => format!("Bearer {}", issued.token),

@@ -24,7 +24,9 @@ fn keys(page: &Value) -> Vec<String> {
 
 /// Follows the cursors of all pages. Returns all keys and the number of pages.
 fn walk(mut ask: impl FnMut(Option<&str>) -> Answer) -> (Vec<String>, usize) {
-    let (mut found, mut count, mut cursor) = (Vec::new(), 0, None);
+    let mut found = Vec::new();
+    let mut count = 0;
+    let mut cursor = None;
     loop {
         let page = ask(cursor.as_deref()).json(200);
         found.extend(keys(&page));
@@ -161,7 +163,8 @@ fn a_page_ends_after_the_record_with_which_it_has_8_mib() {
         events.insert((format!("{n}"), doc! { "text": text.clone() })).unwrap();
     }
     for path in [RECORDS, "/v1/collections/events/changes", "/v1/changes"] {
-        let (mut page, mut shown) = (server.get(path).json(200), 0);
+        let mut page = server.get(path).json(200);
+        let mut shown = 0;
         loop {
             let records = page.get("records").or(page.get("events")).unwrap().as_array().unwrap();
             assert_eq!(records.len(), if shown == 0 { 4 } else { 1 }, "{path}");

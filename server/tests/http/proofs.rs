@@ -162,7 +162,8 @@ fn leaves_are_compressed_and_hashes_are_not() {
         server.send("GET", &path, headers, b"")
     };
     let gzip = [("accept-encoding", "gzip")];
-    let (plain, compressed) = (tile("entries/000", &[]), tile("entries/000", &gzip));
+    let plain = tile("entries/000", &[]);
+    let compressed = tile("entries/000", &gzip);
     assert_eq!((plain.status, compressed.header("content-encoding")), (200, Some("gzip")));
     assert!(compressed.body.len() < plain.body.len());
     let mut leaves = Vec::new();

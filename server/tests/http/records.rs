@@ -114,7 +114,8 @@ fn a_read_is_refused_unless_the_record_has_a_tag_that_it_requires() {
     let place = "/v1/collections/events/records/e-1";
     let old = server.send("PUT", place, &[JSON], b"{\"n\":1}").tag().to_owned();
     let new = server.send("PUT", place, &[JSON], b"{\"n\":2}").tag().to_owned();
-    let (list, weak) = (format!("\"another\", {new}"), format!("W/{new}"));
+    let list = format!("\"another\", {new}");
+    let weak = format!("W/{new}");
     for method in ["GET", "HEAD"] {
         let read = |headers: &[(&str, &str)]| server.send(method, place, headers, b"").status;
         for (required, status) in [
@@ -150,7 +151,8 @@ fn no_tag_comes_again_after_a_collection_is_dropped_and_created() {
     let options = CollectionOptions::new().revisions(true);
     server.db.create_collection("events", options).unwrap();
     let new = server.send("PUT", place, &[JSON], b"{\"is\":\"the new document\"}");
-    let (was, is) = (old.json(201), new.json(201));
+    let was = old.json(201);
+    let is = new.json(201);
     assert_eq!((&was["seq"], &was["revision"]), (&is["seq"], &is["revision"]));
 
     let read = server.send("GET", place, &[("if-none-match", old.tag())], b"");

@@ -464,7 +464,8 @@ fn the_server_ends_in_time_though_a_client_does_not_and_leaves_a_closed_database
 #[test]
 fn a_reload_applies_the_settings_that_need_no_restart() {
     let served = Served::fresh(|_| {});
-    let (server, mut config) = (served.server(), config());
+    let server = served.server();
+    let mut config = config();
     assert_eq!(server.reconfigure(config.clone()).unwrap(), Vec::<String>::new());
     config.limits.connections_max = 1;
     config.server.memory_mb = 64;

@@ -113,7 +113,8 @@ impl Served {
     ) -> Served {
         let address = runtime.block_on(async {
             let listener = tokio::net::TcpListener::bind(address).await.unwrap();
-            let (address, routes) = (listener.local_addr().unwrap(), routes(app.clone()));
+            let address = listener.local_addr().unwrap();
+            let routes = routes(app.clone());
             // As in the real server: responses must not wait for more data.
             let listener = listener.tap_io(|stream| stream.set_nodelay(true).unwrap());
             tokio::spawn(async move { axum::serve(listener, routes).await });

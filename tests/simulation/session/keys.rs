@@ -22,7 +22,8 @@ impl Session {
         if !status.is_encrypted || status.files_left > 0 {
             return Err(format!("the encryption ended with {status:?}"));
         }
-        (self.history.is_encrypted, self.history.has_earlier_keys) = (true, false);
+        self.history.is_encrypted = true;
+        self.history.has_earlier_keys = false;
         Ok(Outcome::Done)
     }
 

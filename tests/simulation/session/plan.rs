@@ -179,7 +179,8 @@ fn append(name: &str, entries: Vec<Entry>) -> Effect {
 }
 
 fn entry(key: &str, revision: u64, body: &Document) -> Entry {
-    let (key, body) = (key.to_owned(), body.clone());
+    let key = key.to_owned();
+    let body = body.clone();
     Entry { key, revision, body, receipt: None, transaction: None, is_erased: false }
 }
 

@@ -48,7 +48,8 @@ impl World {
     /// The node proves the letters with the numbers 1 to `count`, and their sum.
     fn check_answers(&self, node: NodeId, count: u64) -> Result<(), String> {
         let keys = self.ready(node).ok_or("the node has stopped")?.verifier_key().map_err(text)?;
-        let (keys, filter) = (VerifierKeys::parse(&keys).map_err(text)?, doc! { "text": "kept" });
+        let keys = VerifierKeys::parse(&keys).map_err(text)?;
+        let filter = doc! { "text": "kept" };
         for totals in [false, true] {
             let options = ProveFindOptions { totals, ..Default::default() };
             let bytes = self.letters(node)?.prove_find(filter.clone(), &options).map_err(text)?;

@@ -110,8 +110,8 @@ impl World {
     pub(super) fn check_pairs(&self, db: &Db) -> Result<(), String> {
         for key in &self.pairs {
             let is_in = |collection: &str| db.collection(collection).get(key);
-            let (thing, partner) =
-                (is_in("things").map_err(text)?, is_in("partners").map_err(text)?);
+            let thing = is_in("things").map_err(text)?;
+            let partner = is_in("partners").map_err(text)?;
             if thing.is_some() != partner.is_some() {
                 return Err(format!("{key} is in one collection and not in the other"));
             }

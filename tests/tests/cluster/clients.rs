@@ -36,7 +36,8 @@ impl World {
 
     pub(super) fn write(&mut self) -> Result<(), String> {
         let Some((_, things)) = self.target() else { return Ok(()) };
-        let (key, number) = (format!("k{}", self.dice.below(KEYS)), self.number());
+        let key = format!("k{}", self.dice.below(KEYS));
+        let number = self.number();
         let mut lane = [0; 16];
         self.dice.fill(&mut lane);
         let id = RequestId::new(lane, 1, 3600);

@@ -167,7 +167,8 @@ impl World {
     fn write_and_purge(&mut self, leader: NodeId, records: u64) -> Result<(), String> {
         for _ in 0..records {
             self.next_number += 1;
-            let (key, number) = (format!("more-{}", self.next_number), self.next_number);
+            let key = format!("more-{}", self.next_number);
+            let number = self.next_number;
             let things = self.ready(leader).ok_or("the leader has stopped")?.collection("things");
             let outcome = things.insert((key.clone(), doc! { "v": number })).map(drop);
             self.claims.judge(&key, number, &outcome)?;

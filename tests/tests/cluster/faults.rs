@@ -45,9 +45,11 @@ impl World {
     /// Schedules a power loss of the leader, most likely during a write.
     pub(super) fn doom(&mut self) {
         let Some(node) = NODES.into_iter().find(|node| self.leads(*node)) else { return };
-        let (mode, seed) = (CrashMode::HONEST[self.dice.below(4) as usize], self.dice.bits());
+        let mode = CrashMode::HONEST[self.dice.below(4) as usize];
+        let seed = self.dice.bits();
         let delay = Duration::from_micros(self.dice.below(20_000));
-        let (network, fallen) = (self.network.clone(), self.fallen.clone());
+        let network = self.network.clone();
+        let fallen = self.fallen.clone();
         let disk = self.seats[&node].disk.clone();
         self.runtime.handle().run_later(async move {
             Types::sleep(delay).await;
@@ -80,9 +82,11 @@ impl World {
                 self.count("node hears nothing");
             }
             8 => {
-                let (lost, delay_ms) = (self.dice.below(200), self.dice.below(120));
+                let lost = self.dice.below(200);
+                let delay_ms = self.dice.below(120);
                 let mut weather = self.network.weather();
-                (weather.lost, weather.delay_ms) = (lost, delay_ms);
+                weather.lost = lost;
+                weather.delay_ms = delay_ms;
                 drop(weather);
                 self.count("bad weather");
             }

@@ -24,7 +24,8 @@ impl World {
     /// The newest entry that a read on `node` would see with its lease, if it has one.
     fn leased(&self, node: NodeId) -> Option<u64> {
         let running = self.seats[&node].running.as_ref().filter(|running| running.is_ready)?;
-        let (rounds, shard) = (running.rounds.clone(), &running.db.database().shard);
+        let rounds = running.rounds.clone();
+        let shard = &running.db.database().shard;
         // The runtime has the clock.
         let needed = self.runtime.handle().wait(async move { rounds.leased() })?;
         Some(needed.max(shard.snapshot().applied))
@@ -54,7 +55,8 @@ impl World {
 
     /// Waits until all nodes have a lease. Returns the leader and its two followers.
     pub fn await_leases(&mut self) -> Result<[NodeId; 3], String> {
-        let (leader, begun_us) = (self.first_leader()?, self.now_us);
+        let leader = self.first_leader()?;
+        let begun_us = self.now_us;
         while self.holders() != NODES {
             if self.now_us - begun_us > HEALED_MS * 1000 {
                 return Err(format!("only the nodes {:?} have a lease", self.holders()));
@@ -66,7 +68,8 @@ impl World {
 
     /// Writes and reads for `ms` milliseconds. Returns the nodes that had a lease at some moment.
     pub fn holders_during(&mut self, ms: u64) -> Result<BTreeSet<NodeId>, String> {
-        let (begun_us, mut holders) = (self.now_us, BTreeSet::new());
+        let begun_us = self.now_us;
+        let mut holders = BTreeSet::new();
         while self.now_us - begun_us < ms * 1000 {
             self.write_next()?;
             self.pass(50)?;

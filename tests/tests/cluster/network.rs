@@ -89,7 +89,8 @@ impl Weather {
         self.slow_ms.clear();
         self.lossy.clear();
         self.paused.clear();
-        (self.lost, self.delay_ms) = (0, 1);
+        self.lost = 0;
+        self.delay_ms = 1;
     }
 
     /// Whether a packet on `link` gets lost.
@@ -176,7 +177,8 @@ impl Network {
             if !weather.nodes.contains_key(&link.0) {
                 return false;
             }
-            let (delay_ms, lost) = (weather.delay_ms, weather.lost);
+            let delay_ms = weather.delay_ms;
+            let lost = weather.lost;
             let slow_ms = weather.slow_ms.get(&link).copied().unwrap_or(0);
             (slow_ms + weather.dice.below(delay_ms + 1), weather.dice.chance(lost, 1000))
         };
@@ -185,7 +187,8 @@ impl Network {
             self.weather().missing += 1;
             return false;
         }
-        let (mut resend, mut waited) = (RESEND, Duration::ZERO);
+        let mut resend = RESEND;
+        let mut waited = Duration::ZERO;
         while self.weather().loses(link) {
             self.weather().missing += 1;
             waited += resend;
@@ -234,7 +237,8 @@ impl Wire {
         admits: impl FnOnce(&Probation) -> bool + Send + 'static,
         ask: impl FnOnce(Node<Types>) -> F + Send + 'static,
     ) -> Result<T, RPCError<Types>> {
-        let (network, (from, to)) = (self.network.clone(), self.link);
+        let network = self.network.clone();
+        let (from, to) = self.link;
         let answered = Types::timeout(option.hard_ttl(), async {
             let (give, answer) = Types::oneshot();
             drop(Types::spawn(async move {
@@ -282,7 +286,8 @@ impl RaftNetworkV2<Types> for Wire {
     ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let leader = request.vote.leader_id.voted_for;
         let admits = move |it: &Probation| it.follows(leader);
-        let (network, to) = (self.network.clone(), self.link.1);
+        let network = self.network.clone();
+        let to = self.link.1;
         let append = move |node: Node<Types>| async move {
             let log = network.weather().started.get(&to).map(|(log, _)| log.clone());
             match log.and_then(|log| confirming::answer(&request, &log)) {
@@ -335,7 +340,8 @@ impl RaftNetworkV2<Types> for Wire {
         _: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        let (arrives, to) = (self.network.carry(self.link).await, self.link.1);
+        let arrives = self.network.carry(self.link).await;
+        let to = self.link.1;
         let mut weather = self.network.weather();
         let arrives = arrives && weather.nodes.contains_key(&to);
         if let Some(last) = snapshot.meta.last_log_id.filter(|_| arrives) {

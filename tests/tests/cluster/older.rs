@@ -74,7 +74,8 @@ impl World {
         let leader = self.first_leader()?;
         self.wait_until_equal()?;
         let followers: Vec<NodeId> = NODES.into_iter().filter(|node| *node != leader).collect();
-        let (forgets, lacks) = (followers[0], followers[1]);
+        let forgets = followers[0];
+        let lacks = followers[1];
         let older = self.seats[&forgets].disk.process_crash_image();
         self.cut_off(lacks);
         if !self.write_more()? {
@@ -134,7 +135,9 @@ impl World {
     /// Writes until all nodes have applied the same entries. Returns the longest time without a successful write, in
     /// milliseconds.
     fn wait_until_equal(&mut self) -> Result<u64, String> {
-        let (begun_us, mut written_us, mut longest_us) = (self.now_us, self.now_us, 0);
+        let begun_us = self.now_us;
+        let mut written_us = self.now_us;
+        let mut longest_us = 0;
         loop {
             let applied =
                 NODES.map(|node| self.ready(node).map(|db| db.database().shard.snapshot().applied));
@@ -160,7 +163,8 @@ impl World {
             return Ok(false);
         };
         self.next_number += 1;
-        let (key, number) = (format!("older-{}", self.next_number), self.next_number);
+        let key = format!("older-{}", self.next_number);
+        let number = self.next_number;
         let things = self.ready(leader).ok_or("it leads")?.collection("things");
         let outcome = things.insert((key.clone(), doc! { "v": number })).map(drop);
         self.claims.judge(&key, number, &outcome)?;

@@ -36,7 +36,8 @@ impl World {
         let node = if leads { leader } else { leader % NODES.len() as u64 + 1 };
         self.trouble(node, trouble);
         let begun_us = self.now_us;
-        let (mut written_us, mut longest_us) = (begun_us, 0);
+        let mut written_us = begun_us;
+        let mut longest_us = 0;
         while self.now_us - begun_us < LASTS_MS * 1000 {
             if self.write_next()? {
                 longest_us = longest_us.max(self.now_us - written_us);
@@ -54,7 +55,8 @@ impl World {
         };
         let things = db.collection("things");
         self.next_number += 1;
-        let (key, number) = (format!("next-{}", self.next_number), self.next_number);
+        let key = format!("next-{}", self.next_number);
+        let number = self.next_number;
         let outcome = things.insert((key.clone(), doc! { "v": number })).map(drop);
         self.claims.judge(&key, number, &outcome)?;
         self.look()?;

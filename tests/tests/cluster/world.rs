@@ -159,7 +159,8 @@ impl World {
     fn with(seed: u64, patience: Option<Duration>, with_leases: &[NodeId]) -> Result<World> {
         let mut seats = BTreeMap::new();
         for (node, disk) in founded() {
-            let (disk, clock) = (disk.process_crash_image(), SimClock::new(START_US));
+            let disk = disk.process_crash_image();
+            let clock = SimClock::new(START_US);
             seats.insert(*node, Seat { disk, clock, starts: 0, running: None });
         }
         let mut world = World {
@@ -234,7 +235,8 @@ impl World {
         self.shards.push(Arc::downgrade(&database.shard));
         let started =
             self.runtime.handle().wait(consensus::start::<Types, _, _>(database, start))?;
-        let (wires, of_log) = (self.network.of(node), log.clone());
+        let wires = self.network.of(node);
+        let of_log = log.clone();
         let rounds = Rounds::new(started.clone(), of_log, database, announced, leases, wires);
         let begun = Returning::begin(started.clone(), log.clone());
         let returning = self.runtime.handle().wait(begun)?;
@@ -242,7 +244,8 @@ impl World {
         weather.nodes.insert(node, started.clone());
         weather.started.insert(node, (log, returning.probation().clone()));
         drop(weather);
-        let (asking, telling) = (self.network.clone(), self.network.clone());
+        let asking = self.network.clone();
+        let telling = self.network.clone();
         self.runtime.handle().run_later(async move {
             let ask = |other| {
                 let network = asking.clone();
@@ -256,7 +259,8 @@ impl World {
         let rounds = Arc::new(rounds);
         self.network.weather().rounds.insert(node, Arc::downgrade(&rounds));
         if self.with_leases.contains(&node) {
-            let (network, rounds) = (self.network.clone(), rounds.clone());
+            let network = self.network.clone();
+            let rounds = rounds.clone();
             self.runtime.handle().run_later(async move {
                 rounds.keep_lease(|length| network.lease(node, length)).await;
             });
@@ -267,7 +271,8 @@ impl World {
 
     /// Cuts a node's power. `left` is the content of its disk if that was fixed at an earlier moment.
     fn crash(&mut self, node: NodeId, left: Option<SimDisk>) {
-        let (mode, seed) = (CrashMode::HONEST[self.dice.below(4) as usize], self.dice.bits());
+        let mode = CrashMode::HONEST[self.dice.below(4) as usize];
+        let seed = self.dice.bits();
         self.network.weather().nodes.remove(&node);
         // The process that was to copy the ledgers has ended.
         self.network.weather().to_copy.remove(&node);

@@ -173,7 +173,8 @@ impl Stage {
 
     fn run(&self, name: &str, plain_keys: u64, act: Act) {
         let default = if blockdb_tests::is_debug_build() { 30 } else { 400 };
-        let (seed, rounds) = (variable("BLOCKDB_SEED", 1), variable("BLOCKDB_IMAGES", default));
+        let seed = variable("BLOCKDB_SEED", 1);
+        let rounds = variable("BLOCKDB_IMAGES", default);
         std::thread::scope(|scope| {
             for process in 0..CLIENTS {
                 scope.spawn(move || {
@@ -267,7 +268,8 @@ fn bank() {
     let stage = stage();
     for account in 0..ACCOUNTS {
         let mut seen = stage.recorder.begin(99);
-        let (key, token) = (format!("k{account:02}"), stage.recorder.token());
+        let key = format!("k{account:02}");
+        let token = stage.recorder.token();
         let document = doc! { "token": token, "cents": 100, "group": 0 };
         seen.write("test", &key, token, document.clone());
         let record = stage.test.put(&key, document, None).expect("put");

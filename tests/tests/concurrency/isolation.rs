@@ -48,7 +48,8 @@ impl Player {
         call: impl FnOnce(&Transaction) -> Result<Vec<i64>> + Send + 'static,
     ) -> Outcome {
         assert!(self.waiting.is_none(), "one call at a time");
-        let (tx, locks) = (self.tx.clone(), self.locks.clone());
+        let tx = self.tx.clone();
+        let locks = self.locks.clone();
         let before = locks.figures().waiting;
         let running = std::thread::spawn(move || call(&tx));
         // A request that closes a cycle ends the wait of the victim in the same step. So it does not raise the count, and
@@ -143,7 +144,8 @@ fn done() -> Outcome {
 #[test]
 fn g0_writes_of_two_transactions_do_not_mix() {
     let stage = Stage::new();
-    let (mut t1, mut t2) = (stage.begin(), stage.begin());
+    let mut t1 = stage.begin();
+    let mut t2 = stage.begin();
     assert_eq!(t1.put("1", 11), done());
     assert_eq!(t2.put("1", 12), Waits);
     assert_eq!(t1.put("2", 21), done());
@@ -159,7 +161,8 @@ fn g0_writes_of_two_transactions_do_not_mix() {
 #[test]
 fn g1a_rolled_back_writes_are_never_read() {
     let stage = Stage::new();
-    let (mut t1, mut t2) = (stage.begin(), stage.begin());
+    let mut t1 = stage.begin();
+    let mut t2 = stage.begin();
     let mut snapshot = stage.begin_with(TransactionOptions::read_only());
     assert_eq!(t1.put("1", 101), done());
     assert_eq!(stage.values(), [10, 20]);
@@ -175,7 +178,8 @@ fn g1a_rolled_back_writes_are_never_read() {
 #[test]
 fn g1b_intermediate_writes_are_never_read() {
     let stage = Stage::new();
-    let (mut t1, mut t2) = (stage.begin(), stage.begin());
+    let mut t1 = stage.begin();
+    let mut t2 = stage.begin();
     assert_eq!(t1.put("1", 101), done());
     assert_eq!(t2.get("1"), Waits);
     assert_eq!(t1.put("1", 11), done());
@@ -188,7 +192,8 @@ fn g1b_intermediate_writes_are_never_read() {
 #[test]
 fn g1c_two_transactions_do_not_read_each_other() {
     let stage = Stage::new();
-    let (mut t1, mut t2) = (stage.begin(), stage.begin());
+    let mut t1 = stage.begin();
+    let mut t2 = stage.begin();
     assert_eq!(t1.put("1", 11), done());
     assert_eq!(t2.put("2", 22), done());
     assert_eq!(t1.get("2"), Waits);
@@ -202,7 +207,9 @@ fn g1c_two_transactions_do_not_read_each_other() {
 #[test]
 fn otv_a_transaction_that_was_seen_does_not_vanish() {
     let stage = Stage::new();
-    let (mut t1, mut t2, mut t3) = (stage.begin(), stage.begin(), stage.begin());
+    let mut t1 = stage.begin();
+    let mut t2 = stage.begin();
+    let mut t3 = stage.begin();
     assert_eq!(t1.put("1", 11), done());
     assert_eq!(t1.put("2", 19), done());
     assert_eq!(t2.put("1", 12), Waits);
@@ -220,7 +227,8 @@ fn otv_a_transaction_that_was_seen_does_not_vanish() {
 #[test]
 fn pmp_an_answer_does_not_change_within_a_transaction() {
     let stage = Stage::new();
-    let (mut t1, mut t2) = (stage.begin(), stage.begin());
+    let mut t1 = stage.begin();
+    let mut t2 = stage.begin();
     assert_eq!(t1.find(doc! { "value": 30 }), done());
     assert_eq!(t2.put("3", 30), done());
     assert_eq!(t2.commit(), Waits);
@@ -234,7 +242,8 @@ fn pmp_an_answer_does_not_change_within_a_transaction() {
 #[test]
 fn pmp_a_write_by_an_answer_sees_no_other_answer() {
     let stage = Stage::new();
-    let (mut t1, mut t2) = (stage.begin(), stage.begin());
+    let mut t1 = stage.begin();
+    let mut t2 = stage.begin();
     assert_eq!(t1.find(doc! { "value": 20 }), Done(vec![20]));
     assert_eq!(t2.put("1", 20), done());
     assert_eq!(t2.put("2", 30), done());
@@ -249,7 +258,8 @@ fn pmp_a_write_by_an_answer_sees_no_other_answer() {
 #[test]
 fn p4_no_update_is_lost() {
     let stage = Stage::new();
-    let (mut t1, mut t2) = (stage.begin(), stage.begin());
+    let mut t1 = stage.begin();
+    let mut t2 = stage.begin();
     assert_eq!(t1.get("1"), Done(vec![10]));
     assert_eq!(t2.get("1"), Done(vec![10]));
     assert_eq!(t1.put("1", 11), Waits);
@@ -264,7 +274,8 @@ fn p4_no_update_is_lost() {
 fn g_single_all_reads_see_one_state() {
     let stage = Stage::new();
     let mut snapshot = stage.begin_with(TransactionOptions::read_only());
-    let (mut t1, mut t2) = (stage.begin(), stage.begin());
+    let mut t1 = stage.begin();
+    let mut t2 = stage.begin();
     assert_eq!(t1.get("1"), Done(vec![10]));
     assert_eq!(snapshot.get("1"), Done(vec![10]));
     assert_eq!(t2.put("2", 18), done());
@@ -285,7 +296,8 @@ fn g_single_all_reads_see_one_state() {
 #[test]
 fn g2_item_two_transactions_do_not_write_what_the_other_has_read() {
     let stage = Stage::new();
-    let (mut t1, mut t2) = (stage.begin(), stage.begin());
+    let mut t1 = stage.begin();
+    let mut t2 = stage.begin();
     for player in [&mut t1, &mut t2] {
         assert_eq!(player.get("1"), Done(vec![10]));
         assert_eq!(player.get("2"), Done(vec![20]));
@@ -301,7 +313,8 @@ fn g2_item_two_transactions_do_not_write_what_the_other_has_read() {
 #[test]
 fn g2_two_transactions_do_not_write_what_would_enter_the_others_answer() {
     let stage = Stage::new();
-    let (mut t1, mut t2) = (stage.begin(), stage.begin());
+    let mut t1 = stage.begin();
+    let mut t2 = stage.begin();
     let of_three = || doc! { "value": { "$in": [30, 42] } };
     assert_eq!(t1.find(of_three()), done());
     assert_eq!(t2.find(of_three()), done());
@@ -317,7 +330,9 @@ fn g2_two_transactions_do_not_write_what_would_enter_the_others_answer() {
 #[test]
 fn g2_over_two_edges_all_see_one_order() {
     let stage = Stage::new();
-    let (mut t1, mut t2, mut t3) = (stage.begin(), stage.begin(), stage.begin());
+    let mut t1 = stage.begin();
+    let mut t2 = stage.begin();
+    let mut t3 = stage.begin();
     assert_eq!(t1.find(doc! {}), Done(vec![10, 20]));
     assert_eq!(t2.put("2", 25), done());
     assert_eq!(t2.commit(), Waits);
@@ -333,7 +348,8 @@ fn g2_over_two_edges_all_see_one_order() {
 #[test]
 fn an_absent_key_stays_absent() {
     let stage = Stage::new();
-    let (mut t1, mut t2) = (stage.begin(), stage.begin());
+    let mut t1 = stage.begin();
+    let mut t2 = stage.begin();
     assert_eq!(t1.get("3"), done());
     assert_eq!(t2.put("3", 30), Waits);
     assert_eq!(t1.get("3"), done());

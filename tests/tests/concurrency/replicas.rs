@@ -153,7 +153,8 @@ impl World {
         )?;
         db.close()?;
         let log = Arc::new(Mutex::new(Log::default()));
-        let (mut dbs, mut members) = (Vec::new(), Vec::new());
+        let mut dbs = Vec::new();
+        let mut members = Vec::new();
         for node in 0..NODES {
             let disk = disk.process_crash_image();
             let db = options(host(&disk, mixed(seed, node as u64 + 1))).open("/db")?;
@@ -216,7 +217,8 @@ impl World {
                     let late = std::mem::take(&mut log.late);
                     log.entries.extend(late);
                 }
-                let (node, count) = (self.dice_node(), self.dice.below(4) as usize);
+                let node = self.dice_node();
+                let count = self.dice.below(4) as usize;
                 return self.members[node].catch_up(count).map_err(name);
             }
             2 => {
@@ -224,7 +226,8 @@ impl World {
                 let Ok(tx) = self.dbs[node].begin(TransactionOptions::default()) else {
                     return Ok(());
                 };
-                let (key, value) = (format!("t{}", self.dice.below(8)), self.value());
+                let key = format!("t{}", self.dice.below(8));
+                let value = self.value();
                 if self.open.iter().any(|open| open.key == key) {
                     return Ok(());
                 }
@@ -313,7 +316,8 @@ impl World {
     /// Evaluates an insert of `key` under its lock.
     fn evaluate(&self, node: usize, key: &str) -> Result<(PrepareTerms, Proposal, Owner)> {
         let database = self.dbs[node].database();
-        let (shard, locks) = (&database.shard, &database.locks);
+        let shard = &database.shard;
+        let locks = &database.locks;
         let things = shard.snapshot().by_name("things")?.collection.id;
         let permit = shard.permit()?;
         let mut owner = locks.begin();
@@ -539,7 +543,8 @@ fn a_node_that_lags_refuses_a_moment_of_which_it_may_lack_records() {
     world.members[1].catch_up(usize::MAX).unwrap();
     let second = things(0).insert(("b", doc! { "v": 2 })).unwrap();
     let counts = |node: usize, moment: LogBound| {
-        let (things, mut groups) = (things(node), blockdb::Aggregate::new().by("v"));
+        let things = things(node);
+        let mut groups = blockdb::Aggregate::new().by("v");
         groups.as_of = Some(moment.to_string());
         let find = things.find(doc! {}).unwrap().as_of(moment);
         let counts = [

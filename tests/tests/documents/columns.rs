@@ -35,7 +35,8 @@ fn count(events: &Collection) -> u64 {
 }
 
 fn erase(events: &Collection, key: &str, in_background: bool) {
-    let (revisions, reason) = (ErasedRevisions::All, "request 17".to_owned());
+    let revisions = ErasedRevisions::All;
+    let reason = "request 17".to_owned();
     events.erase(&[key], &EraseOptions { revisions, reason, in_background }).expect("erased");
 }
 

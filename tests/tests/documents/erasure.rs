@@ -50,7 +50,8 @@ fn fill(machine: &Machine, seed: u64) -> blockdb::Result<Db> {
         let collection = db.create_collection(name, options)?;
         collection.create_index("by_customer", &["customer", "n"], IndexOptions::default())?;
     }
-    let (orders, letters) = (db.collection("orders"), db.collection("letters"));
+    let orders = db.collection("orders");
+    let letters = db.collection("letters");
     for number in 0..RECORDS {
         let document = doc! {
             "customer": customer(number), "n": number as i64,
@@ -82,7 +83,8 @@ fn files_with_person(machine: &Machine) -> Vec<PathBuf> {
 /// number of the erased ones.
 fn check(db: &Db) -> Result<u64, String> {
     let mut erased = 0;
-    let (orders, letters) = (db.collection("orders"), db.collection("letters"));
+    let orders = db.collection("orders");
+    let letters = db.collection("letters");
     for number in 0..RECORDS {
         let revision = number / LETTERS + 1;
         let letter = letters.get_revision(&format!("l{}", number % LETTERS), revision);

@@ -148,14 +148,16 @@ macro_rules! accepted {
 }
 
 fn one(dice: &mut Dice) -> Result<(), String> {
-    let (first, second) = (text(dice, 6), text(dice, 6));
+    let first = text(dice, 6);
+    let second = text(dice, 6);
     let document = accepted!(Document::from_json_slice(&first));
     let again = Document::from_json(&document.to_json()).map_err(|error| error.to_string())?;
     if again != document {
         return Err(format!("{} is another document when read again", document.to_json()));
     }
     let other = accepted!(Document::from_json_slice(&second));
-    let (object, source) = (document.to_object(), other.to_object());
+    let object = document.to_object();
+    let source = other.to_object();
     match Schema::compile(&source) {
         Err(error) => refused(&error)?,
         Ok(schema) => {

@@ -230,7 +230,8 @@ fn judge(collection: &Collection) -> Connection {
         sqlite
             .prepare_cached("INSERT OR REPLACE INTO t VALUES (?, ?, ?)")
             .and_then(|mut insert| {
-                let (seq, json) = (record.seq as i64, record.document.to_json());
+                let seq = record.seq as i64;
+                let json = record.document.to_json();
                 insert.execute(params![record.key, seq, json])
             })
             .expect("SQLite takes it");
@@ -313,7 +314,8 @@ fn compare_asked(
         assert_eq!(found, all, "{}", told());
         assert_eq!(find().count().expect("a count"), expected.len() as u64, "{}", told());
         if number.is_multiple_of(4) {
-            let (mut paged, mut cursor) = (Vec::new(), None);
+            let mut paged = Vec::new();
+            let mut cursor = None;
             // Without an index each page reads all records. Large results therefore use larger pages.
             let size = limit.max(expected.len() / 20).min(1000) as u64;
             loop {

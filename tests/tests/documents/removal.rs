@@ -28,7 +28,8 @@ impl Machine {
 
     fn options(&self) -> Options {
         self.runs.set(self.runs.get() + 1);
-        let (disk, clock) = (Arc::new(self.disk.clone()), self.clock.clone());
+        let disk = Arc::new(self.disk.clone());
+        let clock = self.clock.clone();
         Options::new().host(Host::simulated(disk, clock, self.runs.get()))
     }
 

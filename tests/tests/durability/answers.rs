@@ -44,7 +44,8 @@ fn secret(n: u64) -> String {
 fn payment(n: u64) -> Document {
     let amounts: [Value; 4] =
         [(n as i64).into(), format!("{n}.05").into(), 0.1.into(), Value::Null];
-    let (customer, day) = ((mixed(n, 1) % 4) as i64, format!("day-{}", mixed(n, 2) % 9));
+    let customer = (mixed(n, 1) % 4) as i64;
+    let day = format!("day-{}", mixed(n, 2) % 9);
     doc! { "customer": customer, "to": { "day": day }, "amount": amounts[n as usize % 4].clone(), "secret": secret(n) }
 }
 
@@ -71,9 +72,11 @@ fn by_seq(mut records: Vec<Record>) -> Vec<Record> {
 /// Compares the answers to some questions with the results of queries.
 #[track_caller]
 pub fn compare(db: &Db, dice: &mut Dice) {
-    let (payments, plain) = (db.collection("payments"), ProveFindOptions::default());
-    let (key, customer, day) =
-        (format!("k{}", dice.below(55)), dice.below(5) as i64, format!("day-{}", dice.below(9)));
+    let payments = db.collection("payments");
+    let plain = ProveFindOptions::default();
+    let key = format!("k{}", dice.below(55));
+    let customer = dice.below(5) as i64;
+    let day = format!("day-{}", dice.below(9));
     let of_keys = [
         doc! { "$key": &key },
         doc! { "$key": { "$prefix": "k1" } },
@@ -85,10 +88,8 @@ pub fn compare(db: &Db, dice: &mut Dice) {
         doc! { "customer": { "$gte": 1 } },
     ];
     for filter in of_keys.iter().chain(&of_index) {
-        let (found, answer) = (
-            payments.find(filter.clone()).unwrap().all().unwrap(),
-            ask(db, filter, &plain).unwrap(),
-        );
+        let found = payments.find(filter.clone()).unwrap().all().unwrap();
+        let answer = ask(db, filter, &plain).unwrap();
         assert_eq!(by_seq(answer.records), by_seq(found), "{filter}");
         assert_eq!(answer.covered, payments.describe().unwrap().size);
     }
@@ -163,11 +164,14 @@ fn random_histories_agree_with_queries() {
 fn play(seed: u64, variant: u64) -> u64 {
     let mut machine =
         Machine { masters: if variant % 3 == 2 { vec![1] } else { Vec::new() }, ..machine(seed) };
-    let (mut db, mut dice, mut written) = (machine.open().unwrap(), Dice::new(seed), 40);
+    let mut db = machine.open().unwrap();
+    let mut dice = Dice::new(seed);
+    let mut written = 40;
     add(&create(&db, variant % 2 == 1), 0..written);
     make_provable(&db.collection("payments"));
     for step in 0..12 {
-        let (payments, count) = (db.collection("payments"), dice.below(30));
+        let payments = db.collection("payments");
+        let count = dice.below(30);
         add(&payments, written..written + count);
         written += count;
         match dice.below(6) {
@@ -244,7 +248,8 @@ fn an_erasure_removes_the_value_and_its_hash_from_all_runs_and_ends_cursors() {
     add(&payments, 0..140);
     let before = payments.prove_find(doc! { "$key": "k7" }, &Default::default()).unwrap();
     let collection = db.database().shard.snapshot().by_name("payments").unwrap().collection.clone();
-    let (seq, mut chains) = (payments.history("k7").unwrap()[0].seq, Vec::new());
+    let seq = payments.history("k7").unwrap()[0].seq;
+    let mut chains = Vec::new();
     for run in collection.statements().unwrap()[0].runs[1..].iter().flatten() {
         let mut scan = Scan::new(run).unwrap();
         while scan.advance().unwrap() {
@@ -289,8 +294,8 @@ fn a_damaged_run_is_reported_and_built_again() {
     db.close().unwrap();
     for (number, (path, bytes)) in runs(&machine).into_iter().enumerate() {
         for at in [number * 9, bytes.len() / 3, bytes.len() - 1 - number * 40] {
-            let (left, mut damaged) =
-                (machine.with_disk(machine.disk.process_crash_image(), 1), bytes.clone());
+            let left = machine.with_disk(machine.disk.process_crash_image(), 1);
+            let mut damaged = bytes.clone();
             damaged[at] ^= 4;
             left.disk.write_file(&path, &damaged);
             let faults = verify(&left.open_read_only().unwrap(), None).faults;
@@ -322,8 +327,8 @@ fn an_idle_collection_needs_one_statement_and_few_files() {
         ask(&db, &doc! { "$key": "k1" }, &Default::default()).unwrap();
         assert_eq!(changed(&payments), before);
     }
-    let (size, stated) =
-        (payments.describe().unwrap().size, ask(&db, &doc! {}, &Default::default()).unwrap());
+    let size = payments.describe().unwrap().size;
+    let stated = ask(&db, &doc! {}, &Default::default()).unwrap();
     assert!(runs(&machine).len() <= 3 * 3, "{}", runs(&machine).len());
     db.close().unwrap();
     let again = ask(&machine.open_read_only().unwrap(), &doc! {}, &Default::default()).unwrap();

@@ -69,10 +69,13 @@ fn a_backup_while_writers_run_is_one_state_and_is_restored_record_by_record() {
     for name in ["left", "right"] {
         db.create_collection(name, CollectionOptions::new().block_records(16)).expect("made");
     }
-    let (done, written) = (AtomicBool::new(false), Mutex::new(0i64));
+    let done = AtomicBool::new(false);
+    let written = Mutex::new(0i64);
     let reports: Vec<BackupReport> = std::thread::scope(|scope| {
         for writer in 0..3 {
-            let (db, done, written) = (&db, &done, &written);
+            let db = &db;
+            let done = &done;
+            let written = &written;
             scope.spawn(move || {
                 for n in 0.. {
                     if done.load(Ordering::Relaxed) {
@@ -186,7 +189,9 @@ fn a_flipped_byte_in_the_backup_is_named_and_the_rest_is_restored() {
     let machine = machine(3);
     filled(&machine, 40).backup(BACKUP).expect("a backup");
     let ledgers = Path::new(BACKUP).join("collections");
-    let (mut named, mut salvaged, mut made_anew) = (0, 0, 0);
+    let mut named = 0;
+    let mut salvaged = 0;
+    let mut made_anew = 0;
     for path in machine.disk.files().into_iter().filter(|path| path.starts_with(&ledgers)) {
         for place in 1..6 {
             let image = machine.disk.process_crash_image();
@@ -473,7 +478,8 @@ pub fn images(machine: &Machine, moments: Vec<SimDisk>) -> impl Iterator<Item = 
     println!("{} moments", moments.len());
     let machine = machine.clone();
     let seed = std::env::var("BLOCKDB_SEED").ok().and_then(|seed| seed.parse::<usize>().ok());
-    let (sampled, last) = (seed.unwrap_or(0) % stride, moments.len() - 1);
+    let sampled = seed.unwrap_or(0) % stride;
+    let last = moments.len() - 1;
     let chosen = move |at: usize| at % stride == sampled || at == 0 || at == last;
     let moments = moments.into_iter().enumerate().filter(move |(at, _)| chosen(*at));
     moments.flat_map(move |(at, disk)| {
@@ -542,7 +548,8 @@ fn a_crash_at_every_step_of_a_restore_is_run_again_or_finished_by_an_opening() {
     filled(&machine, 25).backup(BACKUP).expect("a backup");
     let restore = |machine: &Machine| machine.options().restore(BACKUP, RESTORED, &[("things", 2)]);
     let moments = moments(&machine, || drop(restore(&machine).expect("restores")));
-    let (mut again, mut finished) = (0, 0);
+    let mut again = 0;
+    let mut finished = 0;
     for (at, left) in images(&machine, moments) {
         match restore(&left) {
             Ok(_) => again += 1,

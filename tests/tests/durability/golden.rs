@@ -110,7 +110,8 @@ fn erase(db: &Db, key: &str, expected: &mut String) {
     let events = db.collection("events");
     let keys = VerifierKeys::parse(&db.verifier_key().expect("it signs")).expect("valid keys");
     let receipt = events.prove(key).expect("a receipt");
-    let (revisions, reason) = (ErasedRevisions::All, "request 17".to_owned());
+    let revisions = ErasedRevisions::All;
+    let reason = "request 17".to_owned();
     let options = EraseOptions { revisions, reason, in_background: false };
     let erased = events.erase(&[key], &options).expect("it is erased");
     assert!(erased.records > 0 && erased.is_removed, "{erased:?}");

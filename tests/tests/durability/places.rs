@@ -154,7 +154,8 @@ fn a_read_only_process_accepts_positions_that_it_does_not_see_yet() {
     let db = written_again(dir.path(), options);
     let events = db.collection("events");
     let reader = Options::new().read_only(true).open(dir.path()).expect("opens beside");
-    let (seen, newest) = (reader.collection("events"), insert(&events, &["a", "b"]).remove(1));
+    let seen = reader.collection("events");
+    let newest = insert(&events, &["a", "b"]).remove(1);
     for place in [LogBound::from(Some(Place::Seq(newest.seq))), LogBound::from(&newest)] {
         assert_eq!(keys(seen.changes(place, None).expect("it lags behind")), [""; 0]);
     }

@@ -65,7 +65,9 @@ fn corpora() -> [Corpus; 2] {
 fn third_party_crates_accept_genuine_proofs_and_refuse_every_flipped_bit() {
     let tools = || [notes::TOOL, paths::TLOG_TILES, paths::CT_MERKLE, cose::TOOL];
     for (corpus, tool) in corpora().iter().flat_map(|corpus| tools().map(|tool| (corpus, tool))) {
-        let (mut accepted, mut refused, mut unseen) = (0, 0, 0);
+        let mut accepted = 0;
+        let mut refused = 0;
+        let mut unseen = 0;
         for case in corpus.cases.iter().filter(|case| tool.kinds.contains(&case.kind)) {
             let Case { kind, name, field, input } = case;
             let accepts = (tool.accepts)(input, &corpus.keys).is_some();

@@ -49,7 +49,8 @@ const EDITS: [Edit; 6] = [
         last.leaves.push(StoredLeaf { key: Some("k99".into()), ..leaf });
     }),
     ("two records have changed places", |blocks| {
-        let ((block, place), other) = (find(blocks, KEY), find(blocks, "k17"));
+        let (block, place) = find(blocks, KEY);
+        let other = find(blocks, "k17");
         let leaf = blocks[block].leaves[place].clone();
         blocks[block].leaves[place] = std::mem::replace(&mut blocks[other.0].leaves[other.1], leaf);
     }),

@@ -39,7 +39,8 @@ fn sampled(chance: &mut Chance, one_in: u64) -> bool {
 
 #[test]
 fn all_pairs_to_1024_have_the_paths_of_the_definition_and_both_verifiers_accept_them() {
-    let (source, mut chance) = (source(), chance(1));
+    let source = source();
+    let mut chance = chance(1);
     for j in 1..=SIZE_MAX {
         let new = source.0.hash(0, j as usize);
         assert_eq!(root_at(&source, j).unwrap(), new);
@@ -65,7 +66,8 @@ fn all_pairs_to_1024_have_the_paths_of_the_definition_and_both_verifiers_accept_
 
 #[test]
 fn every_wrong_index_is_refused_and_every_wrong_size_unless_its_path_has_the_same_shape() {
-    let (source, mut chance) = (source(), chance(2));
+    let source = source();
+    let mut chance = chance(2);
     let all = if is_debug_build() { 36 } else { 70 };
     for j in (1..=SIZE_MAX).filter(|j| *j < 70 || j % 97 == 0) {
         let root = source.0.hash(0, j as usize);
@@ -93,7 +95,8 @@ fn every_wrong_index_is_refused_and_every_wrong_size_unless_its_path_has_the_sam
 
 #[test]
 fn wrong_sizes_and_roots_of_a_consistency_path_are_judged_alike() {
-    let (source, mut chance) = (source(), chance(3));
+    let source = source();
+    let mut chance = chance(3);
     let all = if is_debug_build() { 26 } else { 50 };
     for j in (1..=SIZE_MAX).filter(|j| *j < 50 || j % 97 == 0) {
         let new = source.0.hash(0, j as usize);
@@ -138,7 +141,8 @@ fn same_shape(source: &Source, m: u64, n: u64, path: &[Hash]) -> bool {
 
 #[test]
 fn paths_that_are_short_long_swapped_or_changed_are_refused() {
-    let (source, mut chance) = (source(), chance(4));
+    let source = source();
+    let mut chance = chance(4);
     for j in 1..=SIZE_MAX {
         let new = source.0.hash(0, j as usize);
         for i in (1..=j).filter(|_| sampled(&mut chance, 64)).collect::<Vec<_>>() {
@@ -160,7 +164,9 @@ fn paths_that_are_short_long_swapped_or_changed_are_refused() {
 fn bent(path: &[Hash], chance: &mut Chance) -> Vec<Vec<Hash>> {
     let mut all = Vec::new();
     for at in 0..path.len() {
-        let (mut changed, mut short, mut swapped) = (path.to_vec(), path.to_vec(), path.to_vec());
+        let mut changed = path.to_vec();
+        let mut short = path.to_vec();
+        let mut swapped = path.to_vec();
         changed[at][chance.below(32) as usize] ^= 1 << chance.below(8);
         short.remove(at);
         swapped.swap(at, chance.below(path.len() as u64) as usize);

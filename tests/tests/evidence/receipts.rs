@@ -62,7 +62,8 @@ fn a_receipt_holds_after_compaction_reopening_rotation_and_without_the_database(
     let machine = Machine::new();
     let db = filled(&machine, 20);
     let records = db.collection("c");
-    let (early, receipt) = (keys(&db), records.prove("k3").expect("proven"));
+    let early = keys(&db);
+    let receipt = records.prove("k3").expect("proven");
     for round in 0..3 {
         records.put("k3", doc! { "n": 100 + round }, None).expect("revisions are on");
         db.rotate("c").expect("rotates");
@@ -138,11 +139,13 @@ fn no_published_proof_is_contradicted_after_a_crash_at_any_operation() {
     // Unoptimised builds test one operation in three, selected by the seed.
     let stride = if blockdb_tests::is_debug_build() { 3 } else { 1 };
     let seed = std::env::var("BLOCKDB_SEED").ok().and_then(|seed| seed.parse::<u64>().ok());
-    let (mut crashes, mut op) = (0, seed.unwrap_or(0) % stride);
+    let mut crashes = 0;
+    let mut op = seed.unwrap_or(0) % stride;
     loop {
         let machine = Machine::new();
         let db = filled(&machine, 3);
-        let (keys, begun) = (keys(&db), machine.disk.ops());
+        let keys = keys(&db);
+        let begun = machine.disk.ops();
         machine.disk.crash_at(begun + op);
         let mut left: Vec<String> = Vec::new();
         let mut run = || -> blockdb::Result<()> {
@@ -166,7 +169,8 @@ fn no_published_proof_is_contradicted_after_a_crash_at_any_operation() {
             let now = VerifiedCheckpoint::verify(&note, &keys).expect("the same keys");
             for note in &left {
                 let then = VerifiedCheckpoint::verify(note, &keys).expect("it was signed");
-                let (then, now) = (then.checkpoint(), now.checkpoint());
+                let then = then.checkpoint();
+                let now = now.checkpoint();
                 assert!(now.size > then.size, "op {op}: {} after {}", now.size, then.size);
                 let way = records.consistency(then.size, now.size).expect("both are there");
                 compare(then, now, Some(&way)).unwrap_or_else(|error| panic!("op {op}: {error}"));
@@ -308,7 +312,8 @@ fn a_client_with_stored_state_notices_that_the_whole_folder_was_rolled_back() {
 fn a_rotated_key_signs_during_its_overlap_and_a_revoked_one_is_trusted_up_to_a_size() {
     let machine = Machine::new();
     let db = filled(&machine, 4);
-    let (old, records) = (keys(&db), db.collection("c"));
+    let old = keys(&db);
+    let records = db.collection("c");
     let old_id = format!("{:08x}", old.iter().next().expect("the log's key").id());
     let with_cose = ProveOptions { cose: true, ..ProveOptions::default() };
     let first = records.prove_with("k0", &with_cose).expect("proven");

@@ -144,7 +144,8 @@ fn is_named(error: &blockdb::Error, path: &Path) -> bool {
 
 fn run(cases: Vec<(PathBuf, u64, u8)>, disk: &SimDisk, expected: &Records) {
     let next = AtomicU64::new(0);
-    let (cases, next) = (&cases, &next);
+    let cases = &cases;
+    let next = &next;
     let faults: Vec<String> = std::thread::scope(|scope| {
         let workers: Vec<_> = (0..2)
             .map(|_| {

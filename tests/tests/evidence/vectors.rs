@@ -36,7 +36,9 @@ fn keys() -> Value {
 
 /// Checks that `judge` gives the recorded verdict for every case.
 fn all_are_judged_as_written(judge: impl Fn(&str, &Value, &Value) -> Option<Value>) {
-    let (keys, mut valid, mut refused) = (keys(), 0, 0);
+    let keys = keys();
+    let mut valid = 0;
+    let mut refused = 0;
     for kind in KINDS {
         let mut names = HashSet::new();
         for case in cases(kind) {

@@ -111,7 +111,8 @@ fn verify_all(world: &World) -> Checked {
 }
 
 fn ask_during_moves(world: &Arc<World>) -> Checked {
-    let (transfers, asked) = (Transfers::default(), Arc::new(Mutex::new(Vec::new())));
+    let transfers = Transfers::default();
+    let asked = Arc::new(Mutex::new(Vec::new()));
     prepare(world, 10)?;
     world.begin_moving();
     for to in [2, 0, 1] {

@@ -63,7 +63,8 @@ impl SimBucket {
             },
         })?;
         let mut content = self.content();
-        (content.head, content.begun) = (Some(sent.head.clone()), None);
+        content.head = Some(sent.head.clone());
+        content.begun = None;
         content.objects.retain(|name, _| sent.objects.contains_key(name));
         Ok(sent)
     }

@@ -63,7 +63,8 @@ impl World {
 
     /// `since` has the time at which each prepared transaction was first seen.
     fn check_prepared(&self, since: &mut BTreeMap<TxnId, u64>) -> Checked {
-        let (now_us, calm_us) = (self.tasks.now_us(), locked(&self.plan).calm_us);
+        let now_us = self.tasks.now_us();
+        let calm_us = locked(&self.plan).calm_us;
         let leaders = GROUPS.into_iter().filter_map(|group| self.leader(group));
         let prepared = leaders.flat_map(|leader| leader.shard().participant().prepared());
         for txn in prepared.map(|it| it.terms.txn) {

@@ -14,7 +14,8 @@ fn neither_a_feed_nor_a_move_carries_a_time_that_is_far_ahead_to_another_group()
         world.begin_chores()?;
         world.begin_moving();
         let node = world.log(1).leader.unwrap();
-        let (ahead, hub) = (world.leader(1).unwrap(), world.node(node).unwrap().hub);
+        let ahead = world.leader(1).unwrap();
+        let hub = world.node(node).unwrap().hub;
         let shift = |by_us: i64| {
             world.shift_clock(node, by_us);
             // The leader follows the jump at once, as after a start.

@@ -60,7 +60,8 @@ fn back_up(world: &World, keep: &Keep, without: &[u32]) -> Result<Sent> {
 
 /// Makes backups while money is transferred and a collection moves. After each attempt, the bucket has a whole backup.
 fn backups(world: &Arc<World>) -> Checked {
-    let (transfers, keep) = (Transfers::default(), Keep::default());
+    let transfers = Transfers::default();
+    let keep = Keep::default();
     world.begin_moving();
     let first_us = world.persist(|| back_up(world, &keep, &[]))?.time_us;
     for to in [2, 0] {
@@ -171,7 +172,8 @@ fn a_partial_backup_in_a_bucket_needs_consent_and_keeps_the_complete_one() {
 #[test]
 fn a_partial_backup_in_a_folder_needs_consent_and_keeps_the_complete_one() {
     let run = World::run(founded(), 1, |world| {
-        let (root, dir) = (world.replica(1, 0).unwrap().db, Path::new("/backup"));
+        let root = world.replica(1, 0).unwrap().db;
+        let dir = Path::new("/backup");
         let back_up = |without: &[u32]| -> Result<i64> {
             root.database().backups().write(dir, &ONLY_LAST, without)?;
             assert_eq!(root.database().backups().missing_groups(dir)?, without);

@@ -59,7 +59,9 @@ impl World {
     /// Counts the points of these tasks from 0.
     pub fn begin_faults(&self, faults: BTreeMap<u64, Fault>, tasks: &'static [&'static str]) {
         let mut plan = locked(&self.plan);
-        (plan.faults, plan.tasks, plan.points) = (faults, tasks, 0);
+        plan.faults = faults;
+        plan.tasks = tasks;
+        plan.points = 0;
     }
 
     /// Counts a point, and returns its fault.
@@ -81,7 +83,8 @@ impl World {
 
     /// Returns a random time below `time_us_max`, and notes that a fault lasts so long.
     pub fn disturb_for(&self, time_us_max: u64) -> u64 {
-        let (time_us, mut plan) = (self.below(time_us_max), locked(&self.plan));
+        let time_us = self.below(time_us_max);
+        let mut plan = locked(&self.plan);
         plan.calm_us = plan.calm_us.max(self.tasks.now_us() + time_us);
         time_us
     }

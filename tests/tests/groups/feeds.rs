@@ -13,7 +13,8 @@ use crate::world::World;
 /// Takes the steps of a move on the two leaders. Unlike the mover, this sends no calls that could reach other replicas.
 fn hand_over(source: &Shard, target: &Shard) -> Result<()> {
     let id = source.snapshot().by_name(MOVING)?.descriptor.id;
-    let (order, descriptor) = (Order { id, stamp: 10 }, MoveSource(source).describe(id)?);
+    let order = Order { id, stamp: 10 };
+    let descriptor = MoveSource(source).describe(id)?;
     MoveTarget(target).expect(order, &descriptor)?;
     let departure = MoveSource(source).stop(order, &descriptor)?;
     let leaves = MoveSource(source).carry_leaves(id, 0)?;
@@ -46,7 +47,8 @@ fn a_feed_has_a_collection_that_has_arrived_under_a_new_leader() {
         while world.log(2).leader == Some(former) {
             world.elect(2)?;
         }
-        let (source, target) = (world.leader(1).unwrap(), world.leader(2).unwrap());
+        let source = world.leader(1).unwrap();
+        let target = world.leader(2).unwrap();
         hand_over(source.shard(), target.shard()).unwrap();
         assert!(world.replica(former, 2).unwrap().shard().leads(), "it must still answer");
         assert_eq!(records(waiting).unwrap(), expected);

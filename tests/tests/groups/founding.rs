@@ -45,7 +45,8 @@ fn found() -> Checked<Image> {
 /// A disk with all collections in group 0, and with empty further groups. Only Raft needs the number of a node, so all nodes
 /// begin with the same files.
 fn first_disk() -> Result<SimDisk> {
-    let (disk, clock) = (SimDisk::new(), SimClock::new(START_US));
+    let disk = SimDisk::new();
+    let clock = SimClock::new(START_US);
     let db = options(&disk, &clock, 0).open(FOLDER)?;
     for name in COLLECTIONS {
         let settings = CollectionOptions::new().revisions(true).block_records(5);
@@ -62,8 +63,8 @@ fn first_disk() -> Result<SimDisk> {
     let root = options(&disk, &clock, 2).share_resources().as_member().open(FOLDER)?;
     root.database().finish_opening()?;
     for &group in &GROUPS[1..] {
-        let (dir, options) =
-            (root.database().group_dir(group), root.database().group_options(group)?);
+        let dir = root.database().group_dir(group);
+        let options = root.database().group_options(group)?;
         founding::found(&dir, &options.create(true), 1, [7; 16], &members)?;
     }
     Ok(disk.process_crash_image())

@@ -87,7 +87,8 @@ fn transfers(world: &Arc<World>) -> Checked {
 
 /// Moves a collection through all groups and back to its first one.
 fn round_trip(world: &Arc<World>) -> Checked {
-    let (transfers, observations) = (Transfers::default(), Arc::new(Observations::default()));
+    let transfers = Transfers::default();
+    let observations = Arc::new(Observations::default());
     world.begin_moving();
     for (round, to) in [2, 0, 1].into_iter().enumerate() {
         transfers.begin_load(world);
@@ -115,7 +116,8 @@ fn wrong_clocks(world: &Arc<World>) -> Checked {
 }
 
 fn cancel(world: &Arc<World>) -> Checked {
-    let (transfers, observations) = (Transfers::default(), Arc::new(Observations::default()));
+    let transfers = Transfers::default();
+    let observations = Arc::new(Observations::default());
     world.begin_moving();
     transfers.begin_load(world);
     observations.begin_load(world, 0);
@@ -304,10 +306,13 @@ fn a_commit_fails_if_a_group_has_lost_the_locks_of_its_reads() {
 fn a_target_refuses_a_log_that_differs_and_steps_that_come_late() {
     let run = World::run(founded(), 1, |world| {
         world.begin_chores()?;
-        let (source, target) = (world.leader(1).unwrap(), world.leader(2).unwrap());
+        let source = world.leader(1).unwrap();
+        let target = world.leader(2).unwrap();
         let id = source.shard().snapshot().by_name(MOVING).map_err(text)?.descriptor.id;
-        let (source, target) = (MoveSource(source.shard()), MoveTarget(target.shard()));
-        let (order, descriptor) = (|stamp| Order { id, stamp }, source.describe(id).unwrap());
+        let source = MoveSource(source.shard());
+        let target = MoveTarget(target.shard());
+        let order = |stamp| Order { id, stamp };
+        let descriptor = source.describe(id).unwrap();
         target.expect(order(10), &descriptor).unwrap();
         let departure = source.stop(order(11), &descriptor).unwrap();
         // No block was copied.

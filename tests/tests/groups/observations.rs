@@ -39,7 +39,8 @@ fn send(world: &World, key: &str, list: &OperationList) -> Checked<OperationResu
 impl Observations {
     /// Starts a writer and a reader of the feed. `round` makes the keys unique.
     pub fn begin_load(self: &Arc<Self>, world: &Arc<World>, round: usize) {
-        let (writer, reader) = (self.clone(), self.clone());
+        let writer = self.clone();
+        let reader = self.clone();
         world.client("writer", move |world| {
             (0..3).try_for_each(|at| writer.write(world, format!("k{round}-{at}")))?;
             writer.prove(world, format!("k{round}-{}", world.below(3)))
@@ -93,15 +94,14 @@ impl Observations {
     pub fn check(&self, world: &World, group: u32) -> Checked {
         self.repeat(world, usize::MAX)?;
         world.persist(|| self.follow(world))?;
-        let (events, mut all) = (locked(&self.events).clone(), Vec::new());
+        let events = locked(&self.events).clone();
+        let mut all = Vec::new();
         for name in COLLECTIONS {
             let records = records_of(world, name)?;
             let fed = events.iter().map(|event| &event.record).filter(|it| it.collection == name);
             if !fed.clone().eq(&records) {
-                let (fed, stored) = (
-                    Vec::from_iter(fed.map(|it| it.seq)),
-                    Vec::from_iter(records.iter().map(|it| it.seq)),
-                );
+                let fed = Vec::from_iter(fed.map(|it| it.seq));
+                let stored = Vec::from_iter(records.iter().map(|it| it.seq));
                 return Err(format!("the feed of {name} had {fed:?}, and its log has {stored:?}"));
             }
             all.extend(records);
@@ -119,7 +119,8 @@ impl Observations {
         for (key, receipt) in locked(&self.receipts).iter() {
             let proven = check(receipt, &keys).map_err(text)?.record;
             // The log in the last group must continue the checkpoint of each receipt.
-            let (collection, expect) = (Some(proven.collection.clone()), Some(receipt.clone()));
+            let collection = Some(proven.collection.clone());
+            let expect = Some(receipt.clone());
             let options = VerifyOptions { collection, expect, ..Default::default() };
             let report = owner.db.database().verify(&options, &|_, _| {}).map_err(text)?;
             let is_stored = all.iter().any(|record| written(record) == written(&proven));

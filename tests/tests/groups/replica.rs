@@ -92,10 +92,12 @@ impl Agreement for Member {
         if !self.leads(&world) {
             return Err(not_leader());
         }
-        let (node, group) = (self.process.node, self.group);
+        let node = self.process.node;
+        let group = self.group;
         let fault = world.fault_at(Point { what: "entry", from: node, to: node, group });
         if fault != Some(Fault::Lose) {
-            let (mut log, applied) = (world.log(group), shard.snapshot().applied);
+            let mut log = world.log(group);
+            let applied = shard.snapshot().applied;
             let index = log.entries.last_key_value().map_or(applied, |(last, _)| *last) + 1;
             let term = log.term;
             log.entries.insert(index, (term, entry));

@@ -85,7 +85,8 @@ impl Tasks {
         let (wake, woken) = channel();
         self.enqueue(self.running(), time_us, Turn::Wake(wake));
         if let Some(body) = self.pass_on() {
-            let (tasks, mut state) = (self.clone(), locked(&self.state));
+            let tasks = self.clone();
+            let mut state = locked(&self.state);
             state.threads.push(std::thread::spawn(move || tasks.work(body)));
         }
         if woken.recv().is_err() && !std::thread::panicking() {
@@ -107,7 +108,8 @@ impl Tasks {
         let mut state = locked(&self.state);
         let ((time_us, _), (name, turn)) = state.queue.pop_first()?;
         self.clocks.iter().for_each(|clock| clock.advance_us(time_us - state.now_us));
-        (state.now_us, state.running) = (time_us, name);
+        state.now_us = time_us;
+        state.running = name;
         drop(state);
         match turn {
             Turn::Start(body) => return Some(body),

@@ -76,7 +76,8 @@ pub fn records_of(world: &World, name: &str) -> Checked<Vec<Record>> {
 impl Transfers {
     /// Moves money between accounts of `count` collections.
     pub fn transfer(&self, world: &World, count: usize) -> Checked {
-        let (first, amount) = (world.below(3) as usize, 1 + world.below(50) as i64);
+        let first = world.below(3) as usize;
+        let amount = 1 + world.below(50) as i64;
         let leg = |at: usize| {
             let change = if at == 0 { amount * (1 - count as i64) } else { amount };
             (COLLECTIONS[(first + at) % 3], world.pick(&ACCOUNTS), change)
@@ -84,7 +85,8 @@ impl Transfers {
         let legs: Vec<Leg> = (0..count).map(leg).collect();
         locked(&self.0).push((legs.clone(), Reported::Unknown));
         let by = locked(&self.0).len();
-        let (id, way) = (RequestId::named("transfer", &by.to_string()), world.below(3));
+        let id = RequestId::named("transfer", &by.to_string());
+        let way = world.below(3);
         let result = world.ask(|db| {
             let tx = db.begin(impatient())?;
             for (name, key, change) in &legs {
@@ -127,7 +129,8 @@ impl Transfers {
         let before = locked(&self.0).clone();
         let options = if is_cut { TransactionOptions::read_only() } else { impatient() };
         let read = |db: &Db| -> Result<Vec<Record>> {
-            let (tx, mut records) = (db.begin(options)?, Vec::new());
+            let tx = db.begin(options)?;
+            let mut records = Vec::new();
             for name in COLLECTIONS {
                 records
                     .extend(tx.collection(name).scan(ACCOUNTS[0]..)?.collect::<Result<Vec<_>>>()?);

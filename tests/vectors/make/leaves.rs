@@ -12,7 +12,8 @@ impl Maker {
     pub(super) fn leaves(&mut self) {
         for seq in 0..24_u64 {
             let log = &self.logs[5];
-            let (leaf, opening) = (log.leaves[seq as usize].clone(), log.opening(seq));
+            let leaf = log.leaves[seq as usize].clone();
+            let opening = log.opening(seq);
             let kind = if log.is_record(seq) { 1 } else { 2 };
             let input = json!({
                 "leaf": base64(&leaf), "salt": base64(&opening.salt), "body": base64(&opening.body),
@@ -126,7 +127,8 @@ impl Maker {
 /// Returns a key with a correct id whose point is the neutral element. Anyone can create signatures for it.
 fn small_order_key() -> String {
     let mut key = [0; 33];
-    (key[0], key[1]) = (1, 1);
+    key[0] = 1;
+    key[1] = 1;
     let id = Sha256::digest([b"x\n", &key[..]].concat());
     let id: String = id[..4].iter().map(|byte| format!("{byte:02x}")).collect();
     format!("x+{id}+{}", STANDARD.encode(key))

@@ -14,8 +14,8 @@ impl Maker {
             let log = self.any_log();
             let size = 1 + self.chance.below(SIZES[log]);
             let index = self.chance.below(size);
-            let (leaf, root) =
-                (hash_leaf(&self.logs[log].leaves[index as usize]), self.logs[log].root(size));
+            let leaf = hash_leaf(&self.logs[log].leaves[index as usize]);
+            let root = self.logs[log].root(size);
             let path = inclusion_path(&self.logs[log], index, size).expect("the tree is in memory");
             let input = json!({
                 "leaf_hash": base64(&leaf), "index": index, "size": size,
@@ -38,7 +38,8 @@ impl Maker {
             let log = self.any_log();
             let new = 1 + self.chance.below(SIZES[log]);
             let old = 1 + self.chance.below(new);
-            let (old_root, new_root) = (self.logs[log].root(old), self.logs[log].root(new));
+            let old_root = self.logs[log].root(old);
+            let new_root = self.logs[log].root(new);
             let path = consistency_path(&self.logs[log], old, new).expect("the tree is in memory");
             let input = json!({
                 "old_size": old, "old_root": base64(&old_root),
@@ -78,7 +79,9 @@ impl Maker {
             return;
         }
         let at = self.chance.below(path.len() as u64) as usize;
-        let (mut changed, mut cut, mut repeated) = (path.clone(), path.clone(), path.clone());
+        let mut changed = path.clone();
+        let mut cut = path.clone();
+        let mut repeated = path.clone();
         flip(&mut changed[at]);
         cut.remove(at);
         repeated.insert(at, path[at]);

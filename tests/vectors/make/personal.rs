@@ -21,8 +21,8 @@ impl Maker {
     }
 
     fn personal_leaf(&mut self, log: usize, seq: u64) {
-        let (leaf, opening) =
-            (self.logs[log].leaves[seq as usize].clone(), self.logs[log].opening(seq));
+        let leaf = self.logs[log].leaves[seq as usize].clone();
+        let opening = self.logs[log].opening(seq);
         let input = json!({
             "leaf": base64(&leaf), "salt": base64(&opening.salt), "body": base64(&opening.body),
         });

@@ -97,7 +97,8 @@ impl Maker {
                 3 => {
                     let lines: Vec<&str> = text[..head_end].split('\n').collect();
                     let first = self.chance.below(lines.len() as u64) as usize;
-                    let (mut swapped, last) = (lines.clone(), lines.len() - 1);
+                    let mut swapped = lines.clone();
+                    let last = lines.len() - 1;
                     swapped.swap(first, (first + 1).min(last));
                     // The order of signature lines does not matter.
                     if swapped == lines || lines[first].starts_with('\u{2014}') {

@@ -109,7 +109,8 @@ impl Maker {
     fn consistency_receipts(&mut self) {
         for (old, new) in [(1, 2), (3, 5), (7, 8), (13, 40), (40, 70), (64, 70)] {
             let log = &self.logs[LOG];
-            let (old_root, new_root) = (log.root(old), log.root(new));
+            let old_root = log.root(old);
+            let new_root = log.root(new);
             let path = log.since(old, new).path;
             let claims = CoseClaims { issuer: ORIGIN.to_owned(), subject: ORIGIN.to_owned() };
             let proof = CoseProof::Consistency { old_size: old, new_size: new, path };

@@ -90,7 +90,8 @@ fn build() -> anyhow::Result<()> {
 /// The step for one of the [`PROGRAMS`].
 fn program(line: &str, python: &Path) -> Step {
     let (name, arguments) = line.split_once(' ').unwrap_or((line, ""));
-    let (step, folder) = (Step::cargo(name, []), workspace::root().join("tests/benchmarks"));
+    let step = Step::cargo(name, []);
+    let folder = workspace::root().join("tests/benchmarks");
     let command = workspace::target().join("release").join("blockdb");
     let step = if name.ends_with(".py") {
         step.program(python).arg(word(&folder.join(name))).args([

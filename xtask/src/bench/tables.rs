@@ -35,7 +35,8 @@ impl Table {
     fn rows_for(&self, shown: &Table) -> anyhow::Result<Vec<String>> {
         let mut lines = Vec::new();
         for same in shown.rows.chunk_by(|one, next| one[0] == next[0]) {
-            let (name, before) = (&same[0][0], lines.len());
+            let name = &same[0][0];
+            let before = lines.len();
             let rows = self.rows.iter().filter(|row| row[0] == *name);
             lines.extend(rows.map(|row| format!("| {} |", row.join(" | ")).replace("|  |", "| |")));
             ensure!(lines.len() > before, "no program has measured the row {name:?}");

@@ -163,7 +163,8 @@ fn documented(words: &[OsString]) -> Option<Vec<OsString>> {
         let place = words.iter().position(|word| word == name)?;
         words.get(place + 1)?.to_str()
     };
-    let (name, kind) = (value("--crate-name")?, value("--crate-type")?);
+    let name = value("--crate-name")?;
+    let kind = value("--crate-type")?;
     let is_test = words.iter().any(|word| word == "--test");
     let is_example = value("--out-dir").is_some_and(|folder| folder.ends_with("examples"));
     if is_test || is_example || name == "build_script_build" || name == "___" {

@@ -55,7 +55,8 @@ fn check(file: &Path) -> anyhow::Result<()> {
     let source = source(&words).context("a call of the compiler names a source")?;
     // A crate can have been removed since.
     if workspace::root().join(source).exists() {
-        let (target, results) = (workspace::target(), file.with_extension("results"));
+        let target = workspace::target();
+        let results = file.with_extension("results");
         let words = without_code(&words, &results);
         for mut command in compiler::with_lints(&target, Path::new(&rustc), &words)? {
             command.envs(&variables).env("CLIPPY_ARGS", compiler::CLIPPY_ARGS);

@@ -47,7 +47,8 @@ fn folder() -> PathBuf {
 
 /// Fetches the JDBC driver of PostgreSQL, and returns its path.
 fn jdbc() -> anyhow::Result<PathBuf> {
-    let (group, version) = ("org.postgresql", "42.7.15");
+    let group = "org.postgresql";
+    let version = "42.7.15";
     let jar = folder().join(format!("postgresql-{version}.jar"));
     if !jar.exists() {
         let goal = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy";

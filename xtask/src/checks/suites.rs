@@ -27,7 +27,8 @@ pub fn find(name: &str) -> anyhow::Result<Selection> {
         let programs = vec![("blockdb-schedules", name.to_owned())];
         return Ok(Selection { programs, filter: vec![SCHEDULES.to_owned()] });
     }
-    let (mut whole, mut shared) = (Vec::new(), Vec::new());
+    let mut whole = Vec::new();
+    let mut shared = Vec::new();
     for (folder, package) in PACKAGES {
         for entry in std::fs::read_dir(workspace::root().join(folder).join("tests"))? {
             let path = entry?.path();

@@ -18,7 +18,8 @@ pub fn run(revision: &str) -> anyhow::Result<()> {
 fn build(revision: &str) -> anyhow::Result<PathBuf> {
     let find = Step::cargo("find the commit", ["rev-parse", "--verify", "--end-of-options"]);
     let commit = find.program("git").arg(format!("{revision}^{{commit}}")).output()?;
-    let (commit, folder) = (commit.trim(), workspace::target().join("older"));
+    let commit = commit.trim();
+    let folder = workspace::target().join("older");
     let name = format!("blockdb{}", std::env::consts::EXE_SUFFIX);
     let program = folder.join(format!("{commit}-{name}"));
     if program.exists() {

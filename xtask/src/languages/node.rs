@@ -235,7 +235,8 @@ fn pack(out: &Path, with_command: bool, only: &[String]) -> anyhow::Result<Vec<P
     }
     std::fs::create_dir_all(&staged)?;
     let license = description()?["license"].clone();
-    let (mut folders, mut platforms) = (Vec::new(), Vec::new());
+    let mut folders = Vec::new();
+    let mut platforms = Vec::new();
     let loader = loader()?;
     for native in files(&source().join("native"))? {
         let name = native.file_name().context("a file has a name")?.to_string_lossy().into_owned();
@@ -315,7 +316,8 @@ fn published(mut package: Value, platforms: Map<String, Value>) -> Value {
 
 fn of_platform(platform: &str, native: &str, license: &Value) -> Value {
     let mut words = platform.split('-');
-    let (system, processor) = (words.next(), words.next());
+    let system = words.next();
+    let processor = words.next();
     let mut package = json!({
         "name": format!("@blockdb/{platform}"),
         "version": env!("CARGO_PKG_VERSION"),

@@ -161,7 +161,8 @@ fn free_threaded_python() -> anyhow::Result<Option<PathBuf>> {
 
 /// Installs the package with the results of the last unoptimised build. Returns the interpreter.
 fn install_unoptimised() -> anyhow::Result<PathBuf> {
-    let (python, wheels) = (python()?, folder().join("wheels"));
+    let python = python()?;
+    let wheels = folder().join("wheels");
     let staged = stage(&products::library("debug", "blockdb-python"), &products::command())?;
     folders::fresh(&wheels)?;
     wheel(&python, &staged, &wheels)?;
@@ -242,7 +243,8 @@ pub fn out() -> PathBuf {
 /// Builds the wheel for this machine in `dist/python` below the build folder, and tests it in a fresh environment. If
 /// free-threaded Python is installed, it gets a wheel too.
 pub fn package() -> anyhow::Result<()> {
-    let (python, out) = (packer()?, out());
+    let python = packer()?;
+    let out = out();
     let (command, library) = products::release("blockdb-python")?;
     folders::fresh(&out)?;
     wheel(&python, &stage(&library, &command)?, &out)?;
@@ -266,7 +268,8 @@ pub fn source_distribution(out: &Path) -> anyhow::Result<()> {
 
 /// Builds a wheel for each platform in `dist/python` below the build folder, and tests the one for this machine.
 pub fn package_for(platforms: &[Target]) -> anyhow::Result<()> {
-    let (python, out) = (packer()?, out());
+    let python = packer()?;
+    let out = out();
     folders::fresh(&out)?;
     for platform in platforms {
         let build = if platform.is_linux() { linux_wheel } else { platform_wheel };
@@ -281,7 +284,8 @@ pub fn package_for(platforms: &[Target]) -> anyhow::Result<()> {
 
 /// Builds the wheel for Linux from the build of the command. The linker has removed the symbols.
 fn linux_wheel(python: &Path, platform: Target, out: &Path) -> anyhow::Result<()> {
-    let (command, library) = (platform.command()?, platform.python_library()?);
+    let command = platform.command()?;
+    let library = platform.python_library()?;
     let staged = stage_sources()?;
     let package = staged.join("blockdb");
     std::fs::copy(library, package.join(NATIVE))?;
@@ -335,7 +339,8 @@ fn try_out(python: &Path, out: &Path) -> anyhow::Result<()> {
 
 /// Unpacks the only wheel in the folder `built`, and returns the folder with its content.
 fn open_wheel(python: &Path, built: &Path) -> anyhow::Result<PathBuf> {
-    let (wheel, opened) = (only_file(built)?, folder().join("opened"));
+    let wheel = only_file(built)?;
+    let opened = folder().join("opened");
     folders::fresh(&opened)?;
     module("python open wheel", python, "wheel")
         .args(["unpack".to_owned(), "--dest".to_owned(), word(&opened), word(&wheel)])

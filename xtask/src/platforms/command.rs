@@ -123,7 +123,8 @@ pub fn exchange(commands: &[Blockdb], folder: &Path) -> anyhow::Result<()> {
             let found = other.on(&db, ["find", "events", r#"{"n":7}"#]).output()?;
             ensure!(found.lines().count() == before, "{} has found {found}", other.platform);
             other.import(&db, other.platform)?.output()?;
-            let (record, receipt) = (format!("{}-7", creator.platform), format!("{db}.receipt"));
+            let record = format!("{}-7", creator.platform);
+            let receipt = format!("{db}.receipt");
             other.on(&db, ["prove", "events", &record, "-o", &receipt]).output()?;
             let check = ["check", &receipt, "--verifier-key", key.trim(), "--key", &record];
             creator.on(&db, check).output()?;

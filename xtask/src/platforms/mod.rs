@@ -144,7 +144,8 @@ pub fn run(only: &[Platform]) -> anyhow::Result<()> {
         "`platforms` emulates other systems, which needs Linux on x64; use `cargo xtask test` here"
     );
     let chosen = if only.is_empty() { Platform::value_variants() } else { only };
-    let (mut commands, mut outcomes) = (Vec::new(), Vec::new());
+    let mut commands = Vec::new();
+    let mut outcomes = Vec::new();
     for platform in chosen {
         outcomes.push((platform.name(), platform.run().map(|command| commands.extend(command))));
     }
@@ -184,7 +185,8 @@ fn linux(folder: &Path) -> anyhow::Result<Blockdb> {
 }
 
 fn windows(folder: &Path) -> anyhow::Result<Blockdb> {
-    let (target, wine) = (Target::WindowsX64, Emulator::wine(folder)?);
+    let target = Target::WindowsX64;
+    let wine = Emulator::wine(folder)?;
     let blockdb = wine.while_running(|| {
         let blockdb = command_of(target, &wine, folder)?;
         service::run(&blockdb, &wine, folder).map(|()| blockdb)
@@ -195,7 +197,8 @@ fn windows(folder: &Path) -> anyhow::Result<Blockdb> {
 }
 
 fn linux_arm(folder: &Path) -> anyhow::Result<Blockdb> {
-    let (target, qemu) = (Target::LinuxArm64, Emulator::Qemu);
+    let target = Target::LinuxArm64;
+    let qemu = Emulator::Qemu;
     // These tests compare the codes `sha` and `neon` with the crate `sha2`.
     Step::cargo("linux-arm64 SHA-256", ["test", "--locked", "-p", "blockdb-sha256", "--target"])
         .arg(target.triple())

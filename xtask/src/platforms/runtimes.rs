@@ -59,7 +59,8 @@ impl Runtimes {
     /// Installs the built wheel below `folder`, and runs a program with it. The pip of this system installs it, and refuses a
     /// wheel for another platform.
     pub fn try_wheel(&self, emulator: &Emulator, folder: &Path) -> anyhow::Result<()> {
-        let (name, site) = (self.target.name(), word(&folder.join("site-packages")));
+        let name = self.target.name();
+        let site = word(&folder.join("site-packages"));
         let (tag, program) = match self.target {
             Target::WindowsX64 => ("win_amd64", "python.exe"),
             _ => ("manylinux_2_17_aarch64", "bin/python3"),

@@ -18,7 +18,8 @@ pub fn run(blockdb: &Blockdb, wine: &Emulator, folder: &Path) -> anyhow::Result<
         wine.step("sc", "sc").args(words.iter().map(|word| (*word).to_owned())).output()
     };
     let address = ports::reserve_address();
-    let (program, folder) = (in_windows(blockdb.program()), in_windows(db));
+    let program = in_windows(blockdb.program());
+    let folder = in_windows(db);
     let line = format!(r#""{program}" --db "{folder}" serve --listen {address}"#);
     sc(&["create", "blockdb", "binPath=", &line])?;
     sc(&["start", "blockdb"])?;

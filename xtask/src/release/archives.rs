@@ -42,7 +42,8 @@ fn out() -> PathBuf {
 
 /// Unpacks the built archive of a platform into `folder`, and returns the path of the command.
 pub fn unpack(platform: Target, folder: &Path) -> anyhow::Result<PathBuf> {
-    let (archive, into) = (word(&out().join(file(COMMAND, platform))), word(folder));
+    let archive = word(&out().join(file(COMMAND, platform)));
+    let into = word(folder);
     let unpack =
         ["-c", "import shutil, sys; shutil.unpack_archive(*sys.argv[1:])", &archive, &into];
     packages::python_step("command unpack", unpack)?.quietly()?;

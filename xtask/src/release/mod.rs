@@ -95,7 +95,8 @@ fn components(metadata: &Value, roots: &[&str]) -> anyhow::Result<Value> {
     };
     let own: Vec<String> = next.iter().map(name).collect();
     let mut dependencies = vec![json!({ "ref": RELEASE, "dependsOn": own })];
-    let (mut components, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut components = Vec::new();
+    let mut seen = BTreeSet::new();
     while let Some(id) = next.pop() {
         if !seen.insert(id.clone()) {
             continue;
@@ -166,7 +167,8 @@ mod tests {
     #[test]
     fn a_release_lists_linked_crates_and_not_those_of_tests_and_build_scripts() {
         let package = |name: &str, source: Value| {
-            let (version, license) = ("1.0.0", "MIT/Apache-2.0");
+            let version = "1.0.0";
+            let license = "MIT/Apache-2.0";
             json!({ "id": name, "name": name, "version": version, "license": license, "source": source })
         };
         let dep = |name: &str, kind: Value| json!({ "pkg": name, "dep_kinds": [{ "kind": kind }] });

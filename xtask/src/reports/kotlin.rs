@@ -14,7 +14,8 @@ import kotlinx.serialization.json.JsonElement
 pub fn file(reports: &[Report]) -> String {
     let mut file = format!("// {NOTICE}\n\n{PREAMBLE}");
     for report in reports.iter().filter(|report| report.is_declared) {
-        let (name, doc) = (report.name, block_comment(&report.doc, Kotlin, ""));
+        let name = report.name;
+        let doc = block_comment(&report.doc, Kotlin, "");
         file += &format!("\n{doc}@Serializable\ndata class {name}(\n");
         for field in &report.fields {
             let modifier = if report.extended.iter().any(|name| *name == field.name) {

@@ -10,7 +10,8 @@ pub fn file(reports: &[Report]) -> String {
         file += &format!("\n{}", comment(&report.doc, ""));
         file += &format!("public struct {}: Codable, Hashable, Sendable {{\n", report.name);
         for field in &report.fields {
-            let (name, kind) = (camel_case(&field.name), type_name(&field.kind, reports));
+            let name = camel_case(&field.name);
+            let kind = type_name(&field.kind, reports);
             // The synthesized decoder has no defaults. It accepts a missing field only for an optional.
             let is_verbatim = matches!(field.kind, Kind::Verbatim(_));
             let mark =

@@ -33,7 +33,8 @@ fn body(report: &Report, reports: &[Report], indent: &str) -> String {
     let inner = format!("{indent}  ");
     let mut body = "{\n".to_owned();
     for field in &report.fields {
-        let (name, kind) = (camel_case(&field.name), type_name(&field.kind, reports, &inner));
+        let name = camel_case(&field.name);
+        let kind = type_name(&field.kind, reports, &inner);
         let optional = if field.is_optional { "?" } else { "" };
         let null = if field.is_nullable { " | null" } else { "" };
         body += &block_comment(&field.doc, TypeScript, &inner);

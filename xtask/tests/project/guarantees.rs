@@ -13,7 +13,8 @@ fn read(file: &str) -> String {
 
 /// The tests that `text` names, with their files.
 fn named_tests(text: &str) -> Vec<(&str, &str)> {
-    let (mut file, mut tests) = (None, Vec::new());
+    let mut file = None;
+    let mut tests = Vec::new();
     for quoted in text.split('`').skip(1).step_by(2) {
         match quoted.ends_with(".rs") {
             true => file = Some(quoted),

@@ -32,7 +32,8 @@ impl Page {
     fn parse(markdown: &str) -> Page {
         let mut page = Page::default();
         // The text so far, and where the open headings and links begin in it.
-        let (mut text, mut starts) = (String::new(), Vec::new());
+        let mut text = String::new();
+        let mut starts = Vec::new();
         let mut destinations = Vec::new();
         for event in Parser::new_ext(markdown, Options::ENABLE_TABLES) {
             match event {
@@ -124,7 +125,8 @@ fn is_in_path(c: char) -> bool {
 
 /// Links to a missing file or heading, and links that show the name of another page. Web addresses are not checked.
 fn broken_links(tree: &Tree) -> Vec<String> {
-    let (pages, entries) = (pages(tree), entries(tree));
+    let pages = pages(tree);
+    let entries = entries(tree);
     let mut faults = Vec::new();
     for (from, page) in &pages {
         for (shown, link) in page.links.iter().filter(|(_, link)| !link.contains(':')) {

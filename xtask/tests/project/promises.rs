@@ -46,7 +46,8 @@ fn exported(text: &str) -> BTreeSet<String> {
 
 /// Types and functions of the Rust crate, with their methods, fields and variants.
 fn of_rust(root: &Path, found: &mut BTreeSet<String>) {
-    let (source, verifier) = (root.join("core/src"), root.join("libs/verifier/src"));
+    let source = root.join("core/src");
+    let verifier = root.join("libs/verifier/src");
     let mut offered = exported(&read(&source.join("lib.rs")));
     for module in ["document", "proof"] {
         offered.extend(exported(&read(&verifier.join(module).join("mod.rs"))));
@@ -56,7 +57,8 @@ fn of_rust(root: &Path, found: &mut BTreeSet<String>) {
         let is_of_aio =
             file.starts_with(source.join("api/aio")) || file.ends_with("api/aio/mod.rs");
         let prefix = if is_of_aio { "aio::" } else { "" };
-        let (mut owner, mut is_hidden) = (None, false);
+        let mut owner = None;
+        let mut is_hidden = false;
         for line in read(&file).lines() {
             let is_item = !line.starts_with([' ', '}', '/', '#']);
             if is_item && !line.is_empty() {
@@ -185,7 +187,8 @@ fn of_signature<'t>(lines: impl Iterator<Item = &'t str>) -> impl Iterator<Item 
 fn of_packages(root: &Path, found: &mut BTreeSet<String>) {
     let is_public = |file: &PathBuf| !file.file_stem().unwrap().to_str().unwrap().starts_with('_');
     for file in files(&root.join("python/src/blockdb"), "py").into_iter().filter(is_public) {
-        let (text, mut class) = (read(&file), String::new());
+        let text = read(&file);
+        let mut class = String::new();
         for (at, line) in text.lines().enumerate() {
             if !line.starts_with([' ', ')', ']', '#', '"']) && !line.is_empty() {
                 class = line

@@ -101,7 +101,8 @@ fn begin_with(words: &[Word<'_>], phrase: &str) -> bool {
 
 /// Returns the line and the name of each test in a Rust or Python file.
 fn test_names(text: &str) -> Vec<Word<'_>> {
-    let (mut names, mut is_test) = (Vec::new(), false);
+    let mut names = Vec::new();
+    let mut is_test = false;
     for (line, code) in (1..).zip(text.lines().map(str::trim_start)) {
         // Other attributes and comments can follow this attribute.
         is_test |= code.starts_with("#[test]") || code.starts_with("#[tokio::test");

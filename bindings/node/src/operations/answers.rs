@@ -9,12 +9,16 @@ use crate::answer::{Answer, Items};
 use crate::request::Request;
 
 pub fn check(mut ask: Request<'_>) -> Result<Answer> {
-    let (answer, keys) = (ask.bytes()?, ask.optional(Request::text)?);
+    let answer = ask.bytes()?;
+    let keys = ask.optional(Request::text)?;
     let vfs: Arc<dyn Vfs> = Arc::new(RealVfs::new());
     let trust = Trust::from_config(&vfs, keys, None)?;
     trust.require_key()?;
-    let (log, filter) = (ask.check_options()?, ask.optional(Request::document)?);
-    let (history, totals, sum) = (ask.flag()?, ask.flag()?, ask.optional(Request::text)?);
+    let log = ask.check_options()?;
+    let filter = ask.optional(Request::document)?;
+    let history = ask.flag()?;
+    let totals = ask.flag()?;
+    let sum = ask.optional(Request::text)?;
     let options = AnswerOptions {
         log,
         filter: filter.as_ref(),
@@ -24,7 +28,8 @@ pub fn check(mut ask: Request<'_>) -> Result<Answer> {
         auditor: Auditor::of(ask.optional(Request::text)?, ask.optional(Request::text)?)?,
         expect: None,
     };
-    let (options, collection) = (options.with_form(history, totals)?, ask.optional(Request::text)?);
+    let options = options.with_form(history, totals)?;
+    let collection = ask.optional(Request::text)?;
     let until = ask.optional(Request::text)?.map(Timestamp::parse).transpose()?;
     Ok(items(&blockdb::check_answer_of(answer, trust.keys(), options, collection, until)?).into())
 }

@@ -18,7 +18,8 @@ pub fn carry_out(events: &Collection, operation: &str, mut ask: Request<'_>) -> 
     Ok(match operation {
         "insert" => events.insert(ask.item()?)?.into(),
         "put" => {
-            let (key, document) = (ask.text()?, ask.document()?);
+            let key = ask.text()?;
+            let document = ask.document()?;
             events.put(key, document, ask.optional(Request::number)?)?.into()
         }
         "insert_many" => {
@@ -29,7 +30,8 @@ pub fn carry_out(events: &Collection, operation: &str, mut ask: Request<'_>) -> 
             Answer::Resource(Resource::Import(import))
         }
         "get" => {
-            let (key, revision) = (ask.text()?, ask.optional(Request::number)?);
+            let key = ask.text()?;
+            let revision = ask.optional(Request::number)?;
             let as_of = ask.place()?;
             let warnings = events.warnings_at(as_of)?;
             let answer = Answer::from(events.get_given(key, revision, as_of)?);
@@ -43,7 +45,8 @@ pub fn carry_out(events: &Collection, operation: &str, mut ask: Request<'_>) -> 
         "history" => events.history(ask.text()?)?.into_iter().map(Some).collect(),
         // A comparison is many operations, so it cannot run again after a wait.
         "diff" => blocking(|| {
-            let (after, until) = (ask.place()?, ask.place()?);
+            let after = ask.place()?;
+            let until = ask.place()?;
             let warnings = events.warnings_between(after, until)?;
             let changes = match ask.optional(Request::text)? {
                 Some(key) => events.diff_key(key, after, until)?,
@@ -56,7 +59,8 @@ pub fn carry_out(events: &Collection, operation: &str, mut ask: Request<'_>) -> 
                 .map(|all| Answer::from(Items::new().documents(&all)).warning_of(&warnings.into()))
         })?,
         "diff_revisions" => {
-            let (key, from) = (ask.text()?, ask.optional(Request::number)?);
+            let key = ask.text()?;
+            let from = ask.optional(Request::number)?;
             let to = ask.optional(Request::number)?;
             let change = blocking(|| events.diff_revisions(key, from, to))?;
             Items::new().documents(&[Document::from_serialize(&change)?]).into()
@@ -81,7 +85,8 @@ pub fn carry_out(events: &Collection, operation: &str, mut ask: Request<'_>) -> 
         "page" => {
             let tally = Tally::default();
             let query = ask.query()?.tallying(&tally);
-            let (limit, cursor) = (ask.number()?, ask.optional(Request::text)?);
+            let limit = ask.number()?;
+            let cursor = ask.optional(Request::text)?;
             let page = events.find_as(query).page(limit, cursor)?;
             let mut items = Items::new().optional(page.next_cursor.as_deref());
             page.records.iter().for_each(|record| items.record(Some(record)));
@@ -130,7 +135,8 @@ pub fn carry_out(events: &Collection, operation: &str, mut ask: Request<'_>) -> 
             proof.path.iter().fold(items, |items, hash| items.bytes(hash)).into()
         }
         "ask_witnesses" => {
-            let (witnesses, policy) = (ask.texts()?, ask.optional(Request::text)?);
+            let witnesses = ask.texts()?;
+            let policy = ask.optional(Request::text)?;
             let policy = policy.unwrap_or("all");
             Items::new()
                 .info(&blockdb_audit::cosigning::ask_now(events, &witnesses, policy)?)
@@ -140,7 +146,8 @@ pub fn carry_out(events: &Collection, operation: &str, mut ask: Request<'_>) -> 
         "get_verified" => events.get_verified(ask.text()?)?.into(),
         "take_proof_warnings" => Items::new().info(&events.take_proof_warnings()).into(),
         "scan_verified" => {
-            let (after, until) = (ask.optional(Request::number)?, ask.optional(Request::number)?);
+            let after = ask.optional(Request::number)?;
+            let until = ask.optional(Request::number)?;
             records(events.scan_verified(after, until)?)
         }
         "prove_find" => {
@@ -156,16 +163,19 @@ pub fn carry_out(events: &Collection, operation: &str, mut ask: Request<'_>) -> 
             Items::new().bytes(&events.prove_find(filter, &options)?).into()
         }
         "find_verified" => {
-            let (filter, history) = (ask.document()?, ask.flag()?);
+            let filter = ask.document()?;
+            let history = ask.flag()?;
             let as_of_seq = ask.optional(Request::number)?;
             records(events.find_verified(filter, FindVerifiedOptions { history, as_of_seq })?)
         }
         "count_verified" => {
-            let (filter, sum) = (ask.document()?, ask.optional(Request::text)?);
+            let filter = ask.document()?;
+            let sum = ask.optional(Request::text)?;
             Items::new().info(&events.count_verified(filter, sum)?).into()
         }
         "erase" => {
-            let (keys, reason) = (ask.texts()?, ask.text()?.to_owned());
+            let keys = ask.texts()?;
+            let reason = ask.text()?.to_owned();
             let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
             let revisions = ErasedRevisions::of(ask.optional(Request::number)?, ask.flag()?);
             let options = EraseOptions { revisions, reason, in_background: ask.flag()? };

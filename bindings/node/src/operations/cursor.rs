@@ -54,7 +54,8 @@ impl<T> Cursor<T> {
         if let Some(error) = reading.failure.take() {
             return Err(error);
         }
-        let (mut items, mut count) = (Items::new(), 0);
+        let mut items = Items::new();
+        let mut count = 0;
         while count < count_max && items.len() < PAGE_BYTES {
             match reading.items.next() {
                 Some(Ok(item)) => write(&mut items, &item),

@@ -25,11 +25,13 @@ pub fn carry_out(db: &Db, operation: &str, mut ask: Request<'_>) -> Result<Answe
         }
         "begin" => Answer::Resource(Resource::Transaction(db.begin(ask.transaction()?)?)),
         "changes" => {
-            let (prefix, cursor) = (ask.text()?, ask.optional(Request::text)?);
+            let prefix = ask.text()?;
+            let cursor = ask.optional(Request::text)?;
             Answer::Resource(Resource::Events(Cursor::new(db.changes(prefix, cursor)?)))
         }
         "watch" => {
-            let (prefix, cursor) = (ask.text()?, ask.optional(Request::text)?);
+            let prefix = ask.text()?;
+            let cursor = ask.optional(Request::text)?;
             Answer::Resource(Resource::Feed(Feed::new(db.watch(prefix, cursor)?)))
         }
         "verify" => {
@@ -75,7 +77,8 @@ pub fn carry_out(db: &Db, operation: &str, mut ask: Request<'_>) -> Result<Answe
 
 /// Reads the collection and the options of an import or an export.
 fn transfer(ask: &mut Request<'_>) -> Result<Call> {
-    let (collection, options) = (ask.text()?.to_owned(), ask.object()?);
+    let collection = ask.text()?.to_owned();
+    let options = ask.object()?;
     Ok(Call { caller: Caller::Node, collection, options, observer: stop_flag() })
 }
 
@@ -87,7 +90,8 @@ fn paths(mut ask: Request<'_>) -> Result<Vec<PathBuf>> {
 fn operations(mut ask: Request<'_>) -> Result<OperationList> {
     let mut list = OperationList::default();
     while ask.has_more() {
-        let (operation, name) = (ask.text()?, ask.text()?);
+        let operation = ask.text()?;
+        let name = ask.text()?;
         match operation {
             "insert" => list.insert(name, ask.item()?),
             "put" => {

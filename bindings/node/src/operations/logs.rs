@@ -10,10 +10,14 @@ use crate::operations::{Resource, unknown};
 use crate::request::Request;
 
 pub fn start(mut ask: Request<'_>) -> Result<Answer> {
-    let (db, collection) = (ask.text()?.to_owned(), ask.text()?.to_owned());
-    let (host, bytes_max) = (ask.text()?.to_owned(), ask.number()?);
+    let db = ask.text()?.to_owned();
+    let collection = ask.text()?.to_owned();
+    let host = ask.text()?.to_owned();
+    let bytes_max = ask.number()?;
     let mut text = || ask.optional(Request::text).map(|text| text.map(str::to_owned));
-    let (token, ca, master_key) = (text()?, text()?, text()?);
+    let token = text()?;
+    let ca = text()?;
+    let master_key = text()?;
     let durability = text()?.map(|text| Durability::parse(&text)).transpose()?;
     let memory_mb = ask.optional(Request::number)?;
     let place = if db.contains("://") { Place::Server } else { Place::Folder };

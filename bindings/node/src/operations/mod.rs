@@ -66,7 +66,8 @@ pub fn carry_out(resource: &Resource, request: &[u8]) -> Answer {
 /// Like [`carry_out`], for callers that catch panics and encode errors themselves.
 pub fn try_carry_out(resource: &Resource, request: &[u8]) -> Result<Answer> {
     let mut ask = Request::new(request);
-    let (operation, collection) = (ask.text()?, ask.optional(Request::text)?);
+    let operation = ask.text()?;
+    let collection = ask.optional(Request::text)?;
     match (resource, collection) {
         (Resource::Module, _) => module::carry_out(operation, ask),
         (Resource::Released, _) => {
@@ -100,7 +101,8 @@ fn is_one_call(request: &[u8]) -> Result<bool> {
     Ok(match (ask.text()?, ask.optional(Request::text)?) {
         ("insert" | "put", Some(_)) => true,
         ("get", Some(_)) => {
-            let (_key, _revision) = (ask.text()?, ask.optional(Request::number)?);
+            let _key = ask.text()?;
+            let _revision = ask.optional(Request::number)?;
             // A read of the past first asks whether the server supports it, and blocks meanwhile.
             ask.place()? == LogBound::Open
         }

@@ -33,7 +33,8 @@ pub fn carry_out(operation: &str, ask: Request<'_>) -> Result<Answer> {
         "verify_backup" => verify_backup(ask),
         "repair" => {
             let mut ask = ask;
-            let (path, collection) = (ask.text()?, ask.optional(Request::text)?);
+            let path = ask.text()?;
+            let collection = ask.optional(Request::text)?;
             Ok(Items::new().info(&blockdb_storage::options().repair(path, collection)?).into())
         }
         "operations" => Ok(Items::new().info(&names()).into()),
@@ -47,7 +48,8 @@ fn names() -> Vec<String> {
 }
 
 fn open(mut ask: Request<'_>) -> Result<Answer> {
-    let (path, mut options) = (ask.text()?, blockdb_storage::options());
+    let path = ask.text()?;
+    let mut options = blockdb_storage::options();
     if let Some(create) = ask.optional(Request::flag)? {
         options = options.create(create);
     }
@@ -77,7 +79,8 @@ fn open(mut ask: Request<'_>) -> Result<Answer> {
 }
 
 fn connect(mut ask: Request<'_>) -> Result<Answer> {
-    let (urls, mut options) = (ask.text()?, ConnectOptions::new());
+    let urls = ask.text()?;
+    let mut options = ConnectOptions::new();
     if let Some(timeout_ms) = ask.optional(Request::number)? {
         options = options.timeout_ms(timeout_ms);
     }
@@ -100,7 +103,8 @@ fn connect(mut ask: Request<'_>) -> Result<Answer> {
 }
 
 fn check(mut ask: Request<'_>) -> Result<Answer> {
-    let (receipt, keys) = (ask.bytes()?, ask.optional(Request::text)?);
+    let receipt = ask.bytes()?;
+    let keys = ask.optional(Request::text)?;
     let vfs: Arc<dyn Vfs> = Arc::new(RealVfs::new());
     let trust = Trust::from_config(&vfs, keys, None)?;
     trust.require_key()?;
@@ -130,7 +134,8 @@ fn check(mut ask: Request<'_>) -> Result<Answer> {
 }
 
 fn restore(mut ask: Request<'_>) -> Result<Answer> {
-    let (backup, dir) = (ask.text()?, ask.output_path()?);
+    let backup = ask.text()?;
+    let dir = ask.output_path()?;
     let time = ask.optional(Request::text)?.map(Timestamp::parse).transpose()?;
     let options = Options::new().apply_erasures(ask.optional(Request::text)?);
     let mut blocks = Vec::new();

@@ -48,7 +48,8 @@ pub fn within(
     Ok(match operation {
         "insert" => Items::new().text(&events.insert(ask.item()?)?).into(),
         "put" => {
-            let (key, document) = (ask.text()?, ask.document()?);
+            let key = ask.text()?;
+            let document = ask.document()?;
             let key = events.put(key, document, ask.optional(Request::number)?)?;
             Items::new().text(&key).into()
         }
@@ -59,7 +60,8 @@ pub fn within(
         // Commits, and returns the record that was written last under this key.
         "commit" => tx.commit_record(name, ask.text()?)?.into(),
         "scan" => {
-            let (range, limit) = (ask.range()?, ask.optional(Request::number)?);
+            let range = ask.range()?;
+            let limit = ask.optional(Request::number)?;
             if ask.place()? != LogBound::Open {
                 return Err(Error::invalid("a transaction cannot read an earlier point in time"));
             }

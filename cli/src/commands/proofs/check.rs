@@ -301,7 +301,8 @@ impl Check {
                 existed_before = Some(time);
             }
             if let Some(state) = &state {
-                let (proof, replaces) = (receipt.since.as_ref(), checked.replaces.as_ref());
+                let proof = receipt.since.as_ref();
+                let replaces = checked.replaces.as_ref();
                 let progress = state.observe(&signed, proof, replaces, &mut checked.assessment)?;
                 checked.since = checked.since.or(progress.map(progress_word));
             }
@@ -331,9 +332,10 @@ impl Check {
             return;
         }
         if let Some(file) = self.since.as_deref().or(self.verifier_key.as_deref().map(Path::new)) {
-            let (file, record) = (quoted(&file.to_string_lossy()), &checked.record);
-            let (collection, key) =
-                (LogName::of(&checked.origin).collection(), quoted(&record.key));
+            let file = quoted(&file.to_string_lossy());
+            let record = &checked.record;
+            let collection = LogName::of(&checked.origin).collection();
+            let key = quoted(&record.key);
             let command = format!(
                 "blockdb prove {collection} {key} --revision {} --since {file} -o new.receipt",
                 record.revision
@@ -386,7 +388,8 @@ pub fn no_periods() -> Error {
 
 /// What a receipt shows apart from its verdict.
 fn facts(checked: &Checked) -> Vec<(&'static str, String)> {
-    let (key, revision) = (&checked.record.key, checked.record.revision);
+    let key = &checked.record.key;
+    let revision = checked.record.revision;
     let mut facts =
         vec![("record", format!("{key:?}, revision {revision}, of {}", checked.origin))];
     facts.extend(checked.replaces.as_ref().map(|began| ("log replaces", began.to_string())));
@@ -431,7 +434,8 @@ impl State {
         replaces: Option<&Replacement>,
         assessment: &mut Assessment,
     ) -> Outcome<Option<Progress>> {
-        let (Checkpoint { origin, size, .. }, mut missing) = (checkpoint::read(note)?, None);
+        let Checkpoint { origin, size, .. } = checkpoint::read(note)?;
+        let mut missing = None;
         let is_first = self.trust.held(&origin).is_none();
         let observed = self.trust.observe(&origin, note, |held, shown| match proof {
             Some(proof) if proof.held_size == held => Ok(proof.path.clone()),

@@ -42,7 +42,8 @@ impl Checkpoint {
             return Ok(output.raw(note.as_bytes())?);
         }
         let signed = read(&note)?;
-        let (origin, root) = (signed.origin, hex(&signed.root));
+        let origin = signed.origin;
+        let root = hex(&signed.root);
         Ok(output.object(&json!({
             "origin": origin, "size": signed.size, "root": root, "note": note
         }))?)

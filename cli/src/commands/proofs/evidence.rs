@@ -216,7 +216,8 @@ impl Evidence {
     ) -> Outcome {
         let is_complete = evidence.unanswered.is_none();
         if output.is_json() {
-            let (records, fingerprints) = (evidence.records, evidence.fingerprints);
+            let records = evidence.records;
+            let fingerprints = evidence.fingerprints;
             let file = path.to_string_lossy();
             let summary = serde_json::json!({ "file": file, "records": records, "fingerprints": fingerprints, "complete": is_complete, "witnesses": evidence.witnesses });
             return Ok(output.object(&summary)?);

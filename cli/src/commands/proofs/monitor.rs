@@ -161,7 +161,8 @@ fn log(is_json: bool, level: Level, text: &str) {
     // A closed stderr must not end the monitor. The webhook and the exit status still report alarms.
     let _ = match is_json {
         true => {
-            let (time, level) = (time.to_string(), level.to_string());
+            let time = time.to_string();
+            let level = level.to_string();
             writeln!(
                 std::io::stderr(),
                 "{}",

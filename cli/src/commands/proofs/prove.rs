@@ -79,7 +79,9 @@ impl Prove {
             .into());
         }
         let since = self.since.as_deref().map(|path| self.held(cli, path)).transpose()?.flatten();
-        let (revision, block, cose) = (self.revision, self.block, self.cose);
+        let revision = self.revision;
+        let block = self.block;
+        let cose = self.cose;
         let receipt = self.make(cli, key, &ProveOptions { revision, since, block, cose })?;
         let bytes = match output.format() {
             Format::Table => receipt,

@@ -34,7 +34,8 @@ impl Published {
     }
 
     pub fn check(&self, db: &Db, options: &VerifyOptions) -> Result<Compared> {
-        let (name, keys) = (options.collection.as_deref(), options.verifier_keys.as_ref());
+        let name = options.collection.as_deref();
+        let keys = options.verifier_keys.as_ref();
         self.0.check(db, name, keys, EVIDENCE)
     }
 }

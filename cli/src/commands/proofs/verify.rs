@@ -259,7 +259,8 @@ struct Shown<'a> {
 
 /// The command that continues the run `asked`. Without the reader's files, it would check less.
 fn again(cli: &Cli, asked: &Verify, at: &Interrupted) -> String {
-    let (name, block) = (&at.collection, at.from_block);
+    let name = &at.collection;
+    let block = at.from_block;
     let mut verify = format!("{} verify {}", cli.program, quoted(name));
     let options = [
         ("from", (block > 0).then(|| block.to_string())),

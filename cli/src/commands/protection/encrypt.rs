@@ -60,7 +60,8 @@ impl Encrypt {
                 Ok(db.database().encryptor().encrypt(&mut |left| {
                     if told.elapsed() >= TELL {
                         told = crate::stopwatch::Stopwatch::start();
-                        let (files, bytes) = (left.files_left, left.bytes_left);
+                        let files = left.files_left;
+                        let bytes = left.bytes_left;
                         note(cli.output, &format!("{files} files with {bytes} bytes are left"));
                     }
                 })?)

@@ -92,14 +92,15 @@ impl Hold {
                     let records =
                         holds.iter().find(|it| it.name == *hold).and_then(|it| it.records);
                     if let Some(filter) = filter.as_ref().filter(|_| records.is_some()) {
-                        let (find, tally) =
-                            (db.collection(name).find(filter.clone())?, Tally::default());
+                        let find = db.collection(name).find(filter.clone())?;
+                        let tally = Tally::default();
                         find.all_revisions(true).tallying(&tally).count()?;
                         let mut left_out = tally.take();
                         for entry in left_out.iter_mut().filter(|it| it.count > 0 || !it.is_exact) {
                             entry.message = format!("{}. {PROTECTS_MORE}", entry.message);
                         }
-                        let (collection, named) = (db.collection(name), filter.to_object());
+                        let collection = db.collection(name);
+                        let named = filter.to_object();
                         let unknown = similar::unknown_fields_in(&collection, &named, true)?;
                         note_left_out(&left_out, &unknown, output.format());
                     }
@@ -167,7 +168,8 @@ fn uncounted(name: &str) -> String {
 }
 
 fn row(hold: &HoldInfo) -> Vec<String> {
-    let (name, set_at) = (hold.name.clone(), hold.set_at.clone());
+    let name = hold.name.clone();
+    let set_at = hold.set_at.clone();
     if hold.is_hidden {
         return vec![name, set_at, "hidden".to_owned(), "hidden".to_owned(), "hidden".to_owned()];
     }

@@ -274,7 +274,8 @@ impl Shown {
 
     fn row(&self) -> Vec<String> {
         let overlap = self.overlap_until.clone().unwrap_or_default();
-        let (number, state) = (self.number.to_string(), self.state.to_owned());
+        let number = self.number.to_string();
+        let state = self.state.to_owned();
         vec![number, self.id.clone(), self.created_at.clone(), overlap, state]
     }
 }

@@ -28,7 +28,8 @@ pub struct SubjectScope {
 
 impl SubjectScope {
     pub fn options(&self, all_revisions: bool) -> SubjectOptions {
-        let (tenant, on) = (self.tenant.clone(), self.on.clone());
+        let tenant = self.tenant.clone();
+        let on = self.on.clone();
         SubjectOptions { tenant, on, all_revisions, ..SubjectOptions::default() }
     }
 }
@@ -52,7 +53,8 @@ pub fn erase(
     };
     print(&report, output)?;
     note_revisions(&report, cli, output);
-    let (erasable, retained) = (report.erasable(), report.retained());
+    let erasable = report.erasable();
+    let retained = report.retained();
     let postponed = format!(
         "a retention rule or a legal hold protects {retained} records; they are erased automatically when it ends"
     );
@@ -105,7 +107,8 @@ fn check_scope(
 
 /// The error after a search that has passed over damaged leaves.
 fn incomplete(damaged: &[&str], cli: &Cli) -> Error {
-    let (names, program) = (damaged.join(", "), &cli.program);
+    let names = damaged.join(", ");
+    let program = &cli.program;
     let detail = format!(
         "damaged leaves of {names} could not be searched, and may be about the person; run `{program} repair`, and repeat \
          the command. If the damage remains, see \"Damaged files\" in docs/operate/troubleshooting.md"
@@ -127,7 +130,8 @@ fn print(report: &SubjectReport, output: &mut Output) -> Outcome {
 fn note_revisions(report: &SubjectReport, cli: &Cli, output: &Output) {
     let program = &cli.program;
     for found in report.collections.iter().filter(|found| found.other_revisions > 0) {
-        let (name, count) = (&found.collection, found.other_revisions);
+        let name = &found.collection;
+        let count = found.other_revisions;
         let advice = match report.is_dry_run {
             true => format!("add --all-revisions --on {name} for this collection"),
             false => format!("run {program} erase {name} KEY --all-revisions --reason TEXT --yes"),
@@ -197,7 +201,9 @@ pub fn export(cli: &Cli, subject: &str, options: SubjectOptions, output: &mut Ou
 /// A record in the form of `export`.
 fn line_of(record: &SubjectRecord) -> String {
     let SubjectRecord { collection, key, seq, revision, timestamp, document_json } = record;
-    let (collection, key, timestamp) = (json!(collection), json!(key), json!(timestamp));
+    let collection = json!(collection);
+    let key = json!(key);
+    let timestamp = json!(timestamp);
     format!(
         r#"{{"collection":{collection},"key":{key},"seq":{seq},"revision":{revision},"timestamp":{timestamp},"document":{document_json}}}"#
     )

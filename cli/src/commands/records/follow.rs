@@ -98,7 +98,8 @@ impl Follow {
         if self.remove {
             return remove(cli, &settings, output);
         }
-        (settings.exclude, settings.resync) = (names(&self.exclude), self.resync);
+        settings.exclude = names(&self.exclude);
+        settings.resync = self.resync;
         if settings.tables.is_empty() && cli.has_database() {
             settings.tables = blockdb_postgres::followed_tables(&cli.open_to_read()?, &settings)?;
         }
@@ -179,7 +180,8 @@ pub struct Compare {
 
 impl Compare {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let (settings, format) = (self.source.settings(cli, &self.tables)?, output.format());
+        let settings = self.source.settings(cli, &self.tables)?;
+        let format = output.format();
         let db = cli.open_to_read()?;
         let totals = shown(format, false, |progress, bar| {
             blockdb_postgres::compare(&db, &settings, progress, |difference| {
@@ -261,9 +263,11 @@ fn shown<T>(
     let result = std::thread::scope(|scope| {
         // Nothing is sent. The channel closes when `work` has ended.
         let (_running, ended) = channel::<()>();
-        let (progress, bar) = (&progress, &bar);
+        let progress = &progress;
+        let bar = &bar;
         let show = move || {
-            let (mut state, mut draws) = (Phase::Connecting, 0);
+            let mut state = Phase::Connecting;
+            let mut draws = 0;
             while ended.recv_timeout(DRAW_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 let status = progress.status();
                 draws += 1;

@@ -63,7 +63,8 @@ impl Listing {
         hits: Option<&Hits>,
         output: &mut Output,
     ) -> Outcome<u64> {
-        let (fields, records) = (field_list(&self.fields), || find.clone().into_iter());
+        let fields = field_list(&self.fields);
+        let records = || find.clone().into_iter();
         if self.format.is_some() {
             return Ok(write_table(find, &fields, Presentation::of(collection)?, output.writer())?);
         }
@@ -89,7 +90,8 @@ impl Listing {
         headings.splice(..0, time.map(FieldPath::as_str));
         let row = |record: Result<Record>| {
             let Record { key, seq, revision, actor, document, .. } = record?;
-            let (mut row, object) = (vec![key], document.try_to_object()?);
+            let mut row = vec![key];
+            let object = document.try_to_object()?;
             if all_revisions {
                 row.extend([revision.to_string(), actor.unwrap_or_default()]);
             }

@@ -46,7 +46,8 @@ impl Get {
             (None, Some(revision)) => {
                 let key = &self.key;
                 let detail = format!("key {key:?} in {:?} has no revision {revision}", self.name);
-                let (name, key) = (quoted(&self.name), quoted(key));
+                let name = quoted(&self.name);
+                let key = quoted(key);
                 let history = format!("{} history {name} {key}", cli.program);
                 Err(Error::new(Code::NotFound, format!("{detail}; {history} shows all")).into())
             }
@@ -75,7 +76,8 @@ pub struct History {
 
 impl History {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let (is_within, last) = (self.period.includes()?, self.period.times()?.1);
+        let is_within = self.period.includes()?;
+        let last = self.period.times()?.1;
         let (after, until) = self.period.span(None)?;
         let db = cli.open_to_read()?;
         let named = self.name.as_ref().map(|name| db.collection(name));

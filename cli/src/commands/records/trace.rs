@@ -99,7 +99,8 @@ impl Trace {
         for info in
             infos.iter().filter(|it| it.records > UNINDEXED_RECORDS_MAX && !trace::is_indexed(it))
         {
-            let (name, program) = (quoted(&info.name), &cli.program);
+            let name = quoted(&info.name);
+            let program = &cli.program;
             let command =
                 format!("{program} index create {name} {TRACE_INDEX} {TRACE_ID} --sparse");
             note(
@@ -136,8 +137,8 @@ fn line(node: &Node, first_ns: i64) -> Result<String> {
     }
     let start = node.time_ns.map(|ns| duration(ns.saturating_sub(first_ns))).unwrap_or_default();
     let took = fields.get("duration_ns").and_then(Value::as_i64).filter(|_| node.is_span);
-    let (took, indent) =
-        (took.map(duration).unwrap_or_default(), "  ".repeat(node.depth.min(INDENTS_MAX)));
+    let took = took.map(duration).unwrap_or_default();
+    let indent = "  ".repeat(node.depth.min(INDENTS_MAX));
     Ok(format!("{start:>10}  {took:>10}  {indent}{}", words.join(" ")))
 }
 

@@ -43,8 +43,10 @@ impl Txn {
         for result in &done.results {
             match result {
                 OperationResult::Written(written) => {
-                    let (key, collection) = (written.key.clone(), written.collection.clone());
-                    let (seq, revision) = (written.seq.to_string(), written.revision.to_string());
+                    let key = written.key.clone();
+                    let collection = written.collection.clone();
+                    let seq = written.seq.to_string();
+                    let revision = written.revision.to_string();
                     output.rows(
                         &["collection", "key", "seq", "revision"],
                         vec![vec![collection, key, seq, revision]],

@@ -52,10 +52,8 @@ impl Unusual {
         let filter = self.filter.as_deref().map(parse_filter).transpose()?.unwrap_or_default();
         let db = cli.open_to_read()?;
         let collection = db.collection(&self.name);
-        let (by, time) = (
-            field_list(&self.by),
-            self.time.clone().or(collection.describe()?.settings.time_field),
-        );
+        let by = field_list(&self.by);
+        let time = self.time.clone().or(collection.describe()?.settings.time_field);
         let (since, until) = Period::new(self.since, self.until, None).times()?;
         // Hours that have not passed are not silence.
         let now = Timestamp::from_micros(Host::real().clock.wall_us());
@@ -185,7 +183,8 @@ fn summary(judgement: &Judgement, shown: usize, time: Option<&str>) -> String {
         0 => String::new(),
         count => format!("; --all also shows {}", counted(count as u64, "slight difference")),
     };
-    let (judged, groups) = (length(*judged_hours), counted(*groups, "group"));
+    let judged = length(*judged_hours);
+    let groups = counted(*groups, "group");
     // Without `--time` the end is the present.
     let until = time.map(|_| format!(", until {end}")).unwrap_or_default();
     let has_gap = *history_hours <= judged_hours + 24 * LEARNING_DAYS.unsigned_abs();

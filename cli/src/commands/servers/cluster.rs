@@ -156,7 +156,8 @@ impl Cluster {
                 };
             }
         };
-        let (urls, options) = (urls_of(cli)?, cli.connect_options()?);
+        let urls = urls_of(cli)?;
+        let options = cli.connect_options()?;
         if question == Question::Drain && urls.contains(',') {
             let detail = "`cluster drain` needs the URL of one node: `blockdb --db http://NODE cluster drain`";
             return Err(Error::invalid(detail).into());

@@ -65,7 +65,8 @@ impl Dev {
         let nodes: Vec<u16> =
             (1..=NODES_MAX).filter(|node| is_node(&options, &folder(*node))).collect();
         if nodes.len() != usize::from(self.nodes) {
-            let (shown, found) = (dir.display(), nodes.len());
+            let shown = dir.display();
+            let found = nodes.len();
             let text = format!(
                 "{shown} contains a cluster with {found} nodes, which are started. For another number of nodes, use a new folder"
             );
@@ -80,7 +81,9 @@ impl Dev {
         let nodes: Vec<_> = nodes
             .into_iter()
             .map(|node| {
-                let (folder, say, ending) = (folder(node), say.clone(), ending.clone());
+                let folder = folder(node);
+                let say = say.clone();
+                let ending = ending.clone();
                 let options = options.clone();
                 thread::spawn(move || keep_running(node, &folder, &options, &say, &ending))
             })
@@ -129,7 +132,8 @@ fn keep_running(
         }
         let mut child = start(folder)?;
         tell(format!("process {}: `kill -9 {}` ends it", child.id(), child.id()));
-        let (out, errors) = (child.stdout.take(), child.stderr.take());
+        let out = child.stdout.take();
+        let errors = child.stderr.take();
         let status = thread::scope(|scope| {
             scope.spawn(|| pass_on(node, out, say));
             scope.spawn(|| pass_on(node, errors, say));

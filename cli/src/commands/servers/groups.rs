@@ -230,7 +230,8 @@ impl Asked {
         patience: &Patience,
         left: impl Fn(&GroupsResponse) -> Option<String>,
     ) -> Result<GroupsResponse> {
-        let (mut waiting, mut answered) = (Waiting::new(self.format), Instant::now());
+        let mut waiting = Waiting::new(self.format);
+        let mut answered = Instant::now();
         while let Some(left) = left(&status).filter(|_| !patience.no_wait) {
             let reasons: Vec<&str> =
                 [&left].into_iter().chain(&status.problems).map(String::as_str).collect();

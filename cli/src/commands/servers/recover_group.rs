@@ -36,14 +36,17 @@ pub fn run_for_waiting(
     cli: &Cli,
     output: &mut Output,
 ) -> Outcome {
-    let (urls, options) = (urls_of(cli)?, cli.connect_options()?);
+    let urls = urls_of(cli)?;
+    let options = cli.connect_options()?;
     let waiting = groups::waiting(cli, output.format())?;
     if waiting.is_empty() {
         let detail = "no group waits for its recovery. For one that has lost its majority, add --group N. For the whole cluster, \
                       name the folder of a stopped node";
         return Err(Error::invalid(detail).into());
     }
-    let (mut recovered, mut lost, mut held) = (Vec::new(), Vec::new(), Vec::new());
+    let mut recovered = Vec::new();
+    let mut lost = Vec::new();
+    let mut held = Vec::new();
     for group in waiting {
         let erasures = erasures.map(str::to_owned);
         let mut request =

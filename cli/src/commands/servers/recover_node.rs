@@ -21,7 +21,8 @@ const LOSSES: &str = "a recovery loses the writes that only the lost nodes have,
 
 /// Shows the last entry of a stopped node, or lets the node continue alone.
 pub fn run(yes: bool, erasures: Option<&str>, cli: &Cli, output: &mut Output) -> Outcome {
-    let (dir, options) = (cli.folder()?, cli.writing()?);
+    let dir = cli.folder()?;
+    let options = cli.writing()?;
     let root = recovering::newest(dir, &options)?;
     let groups = recovering::newest_of_groups(dir, &options)?;
     let silent = match ask_others(cli, dir, &options)? {
@@ -84,9 +85,11 @@ pub fn run(yes: bool, erasures: Option<&str>, cli: &Cli, output: &mut Output) ->
 
 /// Prepares the folder of a stopped node for joining the recovered one.
 pub fn rejoin(yes: bool, cli: &Cli, output: &mut Output) -> Outcome {
-    let (dir, options) = (cli.folder()?, cli.writing()?);
+    let dir = cli.folder()?;
+    let options = cli.writing()?;
     let (own, others) = ask_others(cli, dir, &options)?;
-    let (node, shown) = (own.node, dir.display());
+    let node = own.node;
+    let shown = dir.display();
     let address = match &others {
         Others::Running(status) if is_own(own, &status.cluster) => {
             return Err(not_needed(own, status, dir).into());
@@ -151,7 +154,9 @@ fn ask_others(cli: &Cli, dir: &Path, options: &Options) -> Result<(Identity, Oth
 
 /// The error for a cluster that has a majority. Another one with the same data and keys would accept writes at the same time.
 fn not_needed(own: Identity, status: &StatusResponse, dir: &Path) -> Error {
-    let (node, leader, shown) = (own.node, status.leader, dir.display());
+    let node = own.node;
+    let leader = status.leader;
+    let shown = dir.display();
     let outside = format!("node {node} does not belong to it any more");
     let replace = format!(
         "delete the folder {shown}. To use the machine again, let it join with `blockdb --db {shown} serve --join ADDRESS`"

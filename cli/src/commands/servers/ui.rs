@@ -61,7 +61,8 @@ pub fn demo(cli: &Cli, opens: bool, output: &mut Output) -> Outcome {
         false => temporary.path().join("data"),
     };
     if cli.has_db_argument && cli.has_database() {
-        let (shown, program) = (dir.display(), &cli.program);
+        let shown = dir.display();
+        let program = &cli.program;
         let detail = format!(
             "{shown} already has a database; name a new folder, leave --db out, or look at this one with `{program} ui`"
         );
@@ -85,7 +86,8 @@ pub fn demo(cli: &Cli, opens: bool, output: &mut Output) -> Outcome {
 
 /// Serves the console for `db` until Ctrl-C.
 fn serve(db: Db, opens: bool, output: &mut Output) -> Result<()> {
-    let (format, mut page) = (output.format(), None);
+    let format = output.format();
+    let mut page = None;
     let ready = |address: &str| {
         let printed = output.line(address).and_then(|()| output.flush());
         printed.map_err(|error| Error::storage("write", Path::new("standard output"), error))?;

@@ -144,7 +144,8 @@ impl Archive {
     }
 
     fn options(&self) -> ArchiveOptions {
-        let (take_over, folder) = (self.take_over.is_some(), self.take_over.clone().flatten());
+        let take_over = self.take_over.is_some();
+        let folder = self.take_over.clone().flatten();
         ArchiveOptions { take_over, folder, clean: self.clean, confirm: self.yes }
     }
 
@@ -157,8 +158,8 @@ impl Archive {
             Ok(db.archive(&self.options())?)
         })?;
         report.notes.iter().for_each(|text| note(cli.output, text));
-        let (checked, unused) =
-            (report.checked, report.unused.iter().map(|it| it.objects).sum::<u64>());
+        let checked = report.checked;
+        let unused = report.unused.iter().map(|it| it.objects).sum::<u64>();
         let end = match (unused, report.is_deleted) {
             (0, _) => String::new(),
             (_, true) => "; they were deleted".to_owned(),
@@ -252,7 +253,8 @@ fn move_due(cli: &Cli, db: &Db) -> Outcome {
             &format!("the folder has no {SETTINGS_FILE}; name a destination with --to"),
         );
     }
-    let (mut told, mut segments) = (Stopwatch::start(), 0);
+    let mut told = Stopwatch::start();
+    let mut segments = 0;
     Ok(database.archive().move_due(&mut || {
         segments += 1;
         if told.elapsed() >= TELL {

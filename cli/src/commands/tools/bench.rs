@@ -106,10 +106,12 @@ fn measure(db: &Db, time: Duration) -> Result<Vec<Measured>> {
         let items = (first..first + BATCH).map(|number| (key(number), document(number)));
         records.insert_many(items).map(|done| done.inserted)
     })?;
-    (bulk.median_us, bulk.p99_us) = (None, None);
+    bulk.median_us = None;
+    bulk.p99_us = None;
     measured.push(bulk);
     db.settle()?;
-    let (count, reads) = (next.load(Ordering::Relaxed), AtomicU64::new(0));
+    let count = next.load(Ordering::Relaxed);
+    let reads = AtomicU64::new(0);
     measured.push(calls("point reads, 8 threads", &records, THREADS, time, &|records| {
         // The stride is prime, so the reads spread over all keys for most record counts.
         let number = reads.fetch_add(1, Ordering::Relaxed).wrapping_mul(7_919) % count;
@@ -151,7 +153,8 @@ fn calls(
 ) -> Result<Measured> {
     let clock = Stopwatch::start();
     let run = || -> Result<(u64, Vec<u64>)> {
-        let (mut count, mut latencies) = (0, Vec::new());
+        let mut count = 0;
+        let mut latencies = Vec::new();
         // A thread can start after the time is over.
         while latencies.is_empty() || clock.elapsed() < time {
             let begun = clock.elapsed();
@@ -166,7 +169,8 @@ fn calls(
         running.into_iter().map(|thread| thread.join().unwrap_or_else(lost)).collect()
     });
     let elapsed = clock.elapsed();
-    let (mut count, mut latencies) = (0, Vec::new());
+    let mut count = 0;
+    let mut latencies = Vec::new();
     for one in done {
         let (own_count, own_latencies) = one?;
         count += own_count;

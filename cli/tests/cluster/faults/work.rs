@@ -87,7 +87,8 @@ impl Work {
             db.create_collection(shelf, options.clone()).unwrap();
         }
         for number in 0..REGISTERS {
-            let (mut seen, token) = (self.recorder.begin(0), self.recorder.token());
+            let mut seen = self.recorder.begin(0);
+            let token = self.recorder.token();
             let (shelf, key) = register(number);
             seen.write(shelf, &key, token, ());
             db.collection(shelf).put(&key, doc! { "token": token }, None).unwrap();
@@ -143,7 +144,8 @@ impl Work {
 
     /// Runs transactions that read two registers and then change both.
     pub fn transact(&self, process: u64) {
-        let (db, mut dice) = (self.connect(""), Dice::new(process));
+        let db = self.connect("");
+        let mut dice = Dice::new(process);
         while self.goes_on() {
             let first = dice.below(REGISTERS);
             let second = (first + 1 + dice.below(REGISTERS - 1)) % REGISTERS;

@@ -63,7 +63,8 @@ impl Run<'_> {
     }
 
     fn call(self, tx: &Transaction, call: &[&str]) -> Result<Vec<i64>> {
-        let (collection, key) = (tx.collection(&call[1][..1]), self.key(call[1]));
+        let collection = tx.collection(&call[1][..1]);
+        let key = self.key(call[1]);
         Ok(match call[0] {
             "get" => collection.get(&key)?.iter().map(value).collect(),
             "find" => {
@@ -89,7 +90,8 @@ impl Run<'_> {
         } else {
             TransactionOptions::default()
         };
-        let (mut open, mut calls) = (None, Calls::new());
+        let mut open = None;
+        let mut calls = Calls::new();
         // The script continues when `_is_done` is dropped.
         for (call, _is_done) in steps {
             let tx = match &open {
@@ -168,7 +170,8 @@ fn patiently<T>(call: impl Fn() -> Result<T>) -> T {
 /// Whether the transactions, in some order, read what they have read and lead from `state` to `end`. Those that are not certain may be left out.
 fn is_serial(state: &State, transactions: &[(&Calls, bool)], end: &State) -> bool {
     let can_begin_with = |first: usize| {
-        let (mut state, mut others) = (state.clone(), transactions.to_vec());
+        let mut state = state.clone();
+        let mut others = transactions.to_vec();
         let is_explained = others.remove(first).0.iter().all(|(call, found)| {
             if call[0] == "put" {
                 state.insert(call[1].to_owned(), call[2].parse().unwrap());

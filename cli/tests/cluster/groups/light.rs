@@ -47,7 +47,8 @@ fn the_sixth_node_serves_all_groups_without_the_collections_of_group_0() {
     stage.cluster.variables.push(("BLOCKDB_BACKUP_PLACE", place.to_str().unwrap().to_owned()));
     stage.cluster.variables.push(("BLOCKDB_CLUSTER_REGION", "west".to_owned()));
     let light = stage.cluster.join_as("light");
-    let (url, dir) = (stage.cluster.url(light), format!("node-{light}/data"));
+    let url = stage.cluster.url(light);
+    let dir = format!("node-{light}/data");
     let db = Db::connect(&url).unwrap();
     work(&db, "joined");
     stage.cluster.kill(light);

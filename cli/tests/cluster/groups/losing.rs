@@ -170,7 +170,8 @@ fn scheduled_backups_leave_out_a_lost_group_and_report_that_they_are_partial() {
     stage.ok("cluster add-groups 1 --replicas 1");
     stage.ok("create lost --group 3");
     let status = stage.await_groups(|status| is_complete(status) && status.places.is_empty());
-    let (lost, place) = (status.groups[3].leader, stage.shell.path("backup"));
+    let lost = status.groups[3].leader;
+    let place = stage.shell.path("backup");
     stage.db.backup(&place).unwrap();
     stage.db.collection("b").insert(("later", doc! {})).unwrap();
 

@@ -32,15 +32,18 @@ fn a_collection_moves_three_times_around_while_it_is_written_read_and_watched() 
     let options =
         ConnectOptions::new().verifier_key(&stage.cluster.key).state(stage.shell.path("state"));
     let db = options.connect(&stage.cluster.urls()).unwrap();
-    let (events, is_over) = (db.collection("events"), AtomicBool::new(false));
+    let events = db.collection("events");
+    let is_over = AtomicBool::new(false);
     let watches = [events.watch(None).unwrap(), db.watch("ev", None).unwrap()];
     stage.ok("index create events by_n n");
     let request = RequestId::named("test", "once");
     let once = events.insert_once(("once", doc! { "n": -1 }), &request).unwrap();
-    let (origin, mut receipts) = (events.origin().unwrap(), Vec::new());
+    let origin = events.origin().unwrap();
+    let mut receipts = Vec::new();
     let followers = watches.map(|watch| std::thread::spawn(|| follow(watch)));
     let written: Vec<Record> = std::thread::scope(|scope| {
-        let (events, is_over) = (&events, &is_over);
+        let events = &events;
+        let is_over = &is_over;
         let writers = [1, 2, 3].map(|writer| scope.spawn(move || write(events, writer, is_over)));
         let ending = Ending(is_over);
         for turn in 1..=9 {

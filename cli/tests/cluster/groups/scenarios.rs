@@ -19,7 +19,8 @@ fn right_answers(scenario: &Scenario) -> Vec<Vec<String>> {
     let options = Options::new().verifier_key(&db.verifier_key().unwrap());
     db.close().unwrap();
     let db = options.state(folder.path().join("state")).open(&data).unwrap();
-    let (mut play, mut sealed) = (Play::new(&db, folder.path()), BTreeSet::new());
+    let mut play = Play::new(&db, folder.path());
+    let mut sealed = BTreeSet::new();
     let answers = scenario.commands().map(|command| {
         let mut answer = play.answer(command);
         if command.text == "db.verify {} | #faults,#collections" {

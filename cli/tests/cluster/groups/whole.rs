@@ -56,7 +56,8 @@ fn snapshots_and_backups_have_whole_transactions() {
     stage.cluster.start_all();
     let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
-        let (db, is_over) = (&stage.db, &is_over);
+        let db = &stage.db;
+        let is_over = &is_over;
         for first in 0..2 {
             scope.spawn(move || {
                 (first..)
@@ -88,8 +89,8 @@ fn feeds_lists_and_results_of_commits_cover_all_groups() {
     let stage = open_accounts();
     let db = &stage.db;
     let mut watch = db.watch("bank.", None).unwrap();
-    let (tx, request) =
-        (db.begin(TransactionOptions::default()).unwrap(), RequestId::named("test", "all"));
+    let tx = db.begin(TransactionOptions::default()).unwrap();
+    let request = RequestId::named("test", "all");
     for bank in [2, 0, 1, 2] {
         tx.collection(BANKS[bank]).insert(doc! { "amount": 0 }).unwrap();
     }

@@ -52,7 +52,8 @@ impl Links {
     fn latency(&self, from: usize, to: usize, dice: &mut Dice) -> Duration {
         let link = &self.0[from][to];
         let mut delay = Duration::from_millis(link.delay_ms.load(Ordering::Relaxed));
-        let (lost, mut resend) = (link.lost.load(Ordering::Relaxed), RESEND);
+        let lost = link.lost.load(Ordering::Relaxed);
+        let mut resend = RESEND;
         while lost > 0 && delay < RESENT_WITHIN && dice.chance(lost, 1000) {
             delay += resend;
             resend *= 2;
@@ -86,12 +87,15 @@ impl Sender {
 pub fn start(links: &Arc<Links>, sender: &Sender, to: usize, target: &str) -> String {
     let listener = TcpListener::bind(ports::ANY).unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let (links, sender, target) = (links.clone(), sender.clone(), target.to_owned());
+    let links = links.clone();
+    let sender = sender.clone();
+    let target = target.to_owned();
     std::thread::spawn(move || {
         for near in listener.incoming().map_while(Result::ok) {
             // A node that does not run refuses the connection. Then this one is closed, too.
             let Ok(far) = TcpStream::connect(&target) else { continue };
-            let (from, sender) = (Arc::new(OnceLock::new()), sender.clone());
+            let from = Arc::new(OnceLock::new());
+            let sender = sender.clone();
             let known = from.clone();
             let there = move |bytes: &[u8]| {
                 if known.get().is_none()
@@ -132,7 +136,9 @@ fn pass(
     });
     std::thread::spawn(move || {
         let seed = from.local_addr().map_or(0, |address| u64::from(address.port()));
-        let (mut dice, mut buffer, mut due) = (Dice::new(seed), vec![0; 64 << 10], Instant::now());
+        let mut dice = Dice::new(seed);
+        let mut buffer = vec![0; 64 << 10];
+        let mut due = Instant::now();
         while let Ok(count @ 1..) = from.read(&mut buffer) {
             let bytes = &buffer[..count];
             let delay = link(bytes).map_or(Duration::ZERO, |(a, b)| links.latency(a, b, &mut dice));

@@ -90,7 +90,8 @@ impl BlockDb {
             let members: BTreeMap<_, _> = (0..NODES).map(member).collect();
             let voters: BTreeSet<_> = members.keys().copied().collect();
             let members = Membership::new(vec![voters], members).unwrap();
-            let (data, number) = (dir(node).join("data"), node as u64 + 1);
+            let data = dir(node).join("data");
+            let number = node as u64 + 1;
             founding::found(&data, &Options::new(), number, [7; 16], &members).unwrap();
         }
         let serve = |node: usize| Server::start_with(&dir(node), &["--listen", &ports[node]]);

@@ -14,7 +14,8 @@ fn verifiers_and_monitors_of_an_earlier_build_accept_a_log_with_statements() {
     let older = format!("'{}'", std::env::var("BLOCKDB_OLDER").unwrap());
     shell.ok(&format!("{older} create payments --revisions && {older} verifier-key > log.key"));
     let server = Server::start_with(&shell.path(""), &[]);
-    let (newer, url) = (format!("blockdb --db {}", server.url), &server.url);
+    let newer = format!("blockdb --db {}", server.url);
+    let url = &server.url;
     let monitor = format!("{older} monitor {url} --verifier-key log.key --once --patience 0");
     shell.ok(&format!("{newer} index create payments by_customer customer --provable --sum n"));
     shell.ok(&format!("{newer} configure payments time_field=at time_zone=Europe/Zurich"));
@@ -76,7 +77,8 @@ fn verifiers_and_monitors_of_an_earlier_build_accept_a_log_with_statements() {
 
 /// The earlier program requests answers with facts from the new server, checks them, and audits their statements.
 fn audit_as_client(shell: &Shell, older: &str, url: &str) {
-    let (newer, client) = (format!("blockdb --db {url}"), format!("{older} --db {url}"));
+    let newer = format!("blockdb --db {url}");
+    let client = format!("{older} --db {url}");
     shell.ok(&format!("{newer} configure people ended_field=gone"));
     shell.ok(&format!("{newer} put people bob '{{}}' && {newer} put people eve '{{}}'"));
     shell.ok(&format!("{newer} evidence people --since 1h -o marked.html"));

@@ -63,7 +63,8 @@ impl Archived {
 
     /// Holds an archived record and erases another one, with the earlier command and with this one in turn.
     pub fn hold_and_erase(&mut self, mixed: &Mixed) {
-        let (held, erased) = (2 * self.rounds, 2 * self.rounds + 1);
+        let held = 2 * self.rounds;
+        let erased = 2 * self.rounds + 1;
         let program = [&mixed.older, "blockdb"][self.rounds as usize % 2];
         let command = format!("'{program}' --db {}", mixed.urls());
         self.rounds += 1;
@@ -96,7 +97,8 @@ impl Archived {
             let options = ConnectOptions::new().reads(Reads::Linearizable);
             let records = options.connect(&mixed.url(at)).unwrap().collection(name);
             for n in 0..self.count {
-                let (text, found) = (secret(name, n), records.get(&format!("r{n}")));
+                let text = secret(name, n);
+                let found = records.get(&format!("r{n}"));
                 if n % 2 == 1 && n < 2 * self.rounds {
                     assert_eq!(found.unwrap_err().code(), Code::Erased, "{name} {n}");
                 } else {

@@ -8,7 +8,8 @@ fn a_folder_with_columns_goes_back_to_an_earlier_build_and_forward_again() {
     let shell = Shell::new();
     let older = format!("'{}'", std::env::var("BLOCKDB_OLDER").unwrap());
     let order = |n: u32| {
-        let (at, price) = (format!("2026-03-{:02}T10:00:00+01:00", 1 + n % 28), n % 900);
+        let at = format!("2026-03-{:02}T10:00:00+01:00", 1 + n % 28);
+        let price = n % 900;
         format!(
             r#"{{"id":"k{n}","name":"name-{n:05}","at":"{at}","lines":[{{"price":"{price}.50"}}]}}"#
         )

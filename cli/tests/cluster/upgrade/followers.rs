@@ -12,7 +12,8 @@ use crate::shell::Shell;
 #[test]
 #[ignore = "`cargo xtask upgrade REVISION` builds the earlier program"]
 fn followers_of_both_builds_continue_one_history() {
-    let (shell, older) = (Shell::new(), std::env::var("BLOCKDB_OLDER").unwrap());
+    let shell = Shell::new();
+    let older = std::env::var("BLOCKDB_OLDER").unwrap();
     if shell.run(&format!("'{older}' compare --help")).status != 0 {
         return;
     }

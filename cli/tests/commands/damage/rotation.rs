@@ -43,7 +43,8 @@ fn new_key() -> MasterKey {
 #[test]
 fn no_record_is_written_under_an_earlier_key_and_encrypt_drops_this_key() {
     let bench = Bench::new(true);
-    let (db, shell) = (bench.open(), &bench.shell);
+    let db = bench.open();
+    let shell = &bench.shell;
     let users = db.collection("users");
     let second = new_key();
     assert!(db.database().encryptor().rotate_master_key(second.clone()).unwrap().files_left > 0);
@@ -109,7 +110,8 @@ fn a_power_loss_while_earlier_keys_are_dropped_loses_nothing() {
         let host = Host::simulated(Arc::new(disk.clone()), SimClock::new(1 << 50), seed);
         Options::new().host(host).master_key(key.clone()).open("db").unwrap()
     };
-    let (disk, second) = (SimDisk::new(), new_key());
+    let disk = SimDisk::new();
+    let second = new_key();
     let db = open(&disk, &new_key(), 1);
     db.collection("default").insert_many((0..20).map(|n| doc! { "n": n })).unwrap();
     db.collection("default").checkpoint().unwrap();
@@ -134,7 +136,8 @@ fn a_power_loss_while_earlier_keys_are_dropped_loses_nothing() {
 fn a_last_master_key_that_is_unused_retired_or_on_the_same_line_is_named() {
     let shell = Shell::new();
     let [first, second] = [(); 2].map(|()| MasterKey::generate());
-    let (first, second) = (first.as_str(), second.as_str());
+    let first = first.as_str();
+    let second = second.as_str();
     let run = |keys: String, command: &str, succeeds: bool, words: &str| {
         shell.write("keys", keys);
         let ran = shell.run(&format!("BLOCKDB_MASTER_KEY=keys blockdb {command}"));

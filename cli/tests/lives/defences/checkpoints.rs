@@ -25,10 +25,12 @@ impl Defence for Checkpoints {
     }
 
     fn look(&mut self, shown: &Shown<'_>) -> Outcome<Refusals> {
-        let (db, keys) = (shown.site.db(), VerifierKeys::parse(shown.keys)?);
+        let db = shown.site.db();
+        let keys = VerifierKeys::parse(shown.keys)?;
         shown.each(|name| {
             let collection = db.collection(name);
-            let (newest, since) = (collection.checkpoint()?, self.notes.get(name).cloned());
+            let newest = collection.checkpoint()?;
+            let since = self.notes.get(name).cloned();
             let options = VerifyOptions {
                 collection: Some(name.to_owned()),
                 threads: 1,

@@ -94,7 +94,8 @@ pub fn choose(way: Way, dice: &mut Dice) -> Outcome<Vec<Watch>> {
     if way == Way::Server {
         defences.push(Box::new(monitor::Monitor::new(dice.chance(1, 2))?));
     }
-    let (accepted, seen) = (String::new, BTreeMap::new);
+    let accepted = String::new;
+    let seen = BTreeMap::new;
     let watch = |defence| Watch { defence, accepted: accepted(), seen: seen(), losses: 0 };
     Ok(defences.into_iter().map(watch).collect())
 }
@@ -139,7 +140,8 @@ pub fn look(life: &mut Life, at: usize) -> Outcome {
 }
 
 fn show(life: &mut Life, at: usize) -> Outcome<Refusals> {
-    let (watch, names) = (&mut life.watches[at], life.model.logs.keys().cloned());
+    let watch = &mut life.watches[at];
+    let names = life.model.logs.keys().cloned();
     watch.defence.look(&Shown {
         site: &*life.site,
         names: &names.collect::<Vec<_>>(),
@@ -163,10 +165,12 @@ fn advised_lines(message: &str) -> Outcome<String> {
 /// Shows a cheater's database to all defences. Each has seen a record of `name` that this database lacks.
 pub fn notice(life: &mut Life, site: &dyn Site, name: &str) -> Outcome {
     for watch in &mut life.watches {
-        let (names, keys) = (&[name.to_owned()], &format!("{}\n{}", life.keys, watch.accepted));
+        let names = &[name.to_owned()];
+        let keys = &format!("{}\n{}", life.keys, watch.accepted);
         let shown =
             Shown { site, names, keys, model: None, follows_loss: false, now_us: life.now_us };
-        let (refusals, who) = (watch.defence.look(&shown)?, watch.defence.name());
+        let refusals = watch.defence.look(&shown)?;
+        let who = watch.defence.name();
         require!(refusals.contains_key(name), "{who} does not notice the second history of {name}");
     }
     Ok(())

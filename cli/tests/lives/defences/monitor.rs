@@ -54,7 +54,8 @@ impl Monitor {
     }
 
     fn round(&mut self, shown: &Shown<'_>) -> Outcome<Refusals> {
-        let (folder, url) = (self.folder.path(), shown.site.url().expect("it is a server"));
+        let folder = self.folder.path();
+        let url = shown.site.url().expect("it is a server");
         let mut options =
             MonitorOptions::new(url, VerifierKeys::parse(shown.keys)?, folder.join("memory"));
         options.patience = Duration::ZERO;
@@ -71,8 +72,8 @@ impl Monitor {
             monitor.acknowledge()?;
         }
         monitor.run_once(&AtomicBool::new(false))?;
-        let (code, log) =
-            (monitor.complaint().map(|it| it.code()), lines.try_iter().collect::<String>());
+        let code = monitor.complaint().map(|it| it.code());
+        let log = lines.try_iter().collect::<String>();
         // An erasure between two rounds can prevent the audit of a statement, or the comparison with a hold.
         let is_quiet = matches!(code, None | Some(Code::Unverified));
         require!(
@@ -119,7 +120,8 @@ impl Monitor {
 
     /// The copy has no erased document, and a database that is restored from it is clean and has all other records.
     fn check_copy(&self, shown: &Shown<'_>, model: &Model) -> Outcome {
-        let (copy, machine) = (self.folder.path().join("copy"), &shown.site.machines()[0]);
+        let copy = self.folder.path().join("copy");
+        let machine = &shown.site.machines()[0];
         let disk = SimDisk::load_from(&RealVfs::new(), &copy)?;
         let found = checks::documents_in(&disk, "/");
         // The monitor cannot read a dropped collection, so it only learns of its purge.

@@ -28,7 +28,8 @@ impl Defence for Publisher {
     }
 
     fn look(&mut self, shown: &Shown<'_>) -> Outcome<Refusals> {
-        let (db, keys) = (shown.site.db(), VerifierKeys::parse(shown.keys)?);
+        let db = shown.site.db();
+        let keys = VerifierKeys::parse(shown.keys)?;
         let address = self.folder.path().join("audit").display().to_string();
         let options = PlaceOptions::default();
         let place = Place::open(&address, &options)?;
@@ -38,8 +39,8 @@ impl Defence for Publisher {
             if shown.model.is_some() {
                 self.runtime.block_on(publish(&place, &note))?;
             }
-            let (published, evidence) =
-                (Published::list(&address, &options)?, self.folder.path().join("evidence"));
+            let published = Published::list(&address, &options)?;
+            let evidence = self.folder.path().join("evidence");
             Ok(published.check(&db, Some(name), Some(&keys), evidence).map(drop))
         })
     }

@@ -32,7 +32,8 @@ impl Defence for Cosigner {
     }
 
     fn look(&mut self, shown: &Shown<'_>) -> Outcome<Refusals> {
-        let (store, logs) = (self.store.clone(), Logs::parse(shown.keys)?);
+        let store = self.store.clone();
+        let logs = Logs::parse(shown.keys)?;
         let key = store.verifiers()[0].clone();
         let keys = VerifierKeys::parse(&format!("{}\n{key}", shown.keys))?;
         let witnesses = [Witness::new(key, move |body| {

@@ -80,12 +80,14 @@ impl Bucket {
 
     pub fn replace(&self, content: Content) {
         let mut held = self.service.held();
-        (held.objects, held.remains) = (content.objects, content.remains);
+        held.objects = content.objects;
+        held.remains = content.remains;
     }
 
     /// The content without markers, and without the folders that were given up.
     pub fn own(&self) -> Content {
-        let (mut content, markers) = (self.content(), format!("/{OWNER_FOLDER}/"));
+        let mut content = self.content();
+        let markers = format!("/{OWNER_FOLDER}/");
         content.retain(|it| !self.given_up.contains(folder_of(it)) && !it.contains(&markers));
         content
     }
@@ -97,7 +99,8 @@ impl Bucket {
 
     /// A disk with a file in [`OBJECTS`] for each entry of [`Bucket::own`]. With `encryption`, they are decrypted.
     pub fn own_files(&self, encryption: Option<&EncryptedVfs>) -> Outcome<SimDisk> {
-        let (Content { objects, remains }, disk) = (self.own(), SimDisk::new());
+        let Content { objects, remains } = self.own();
+        let disk = SimDisk::new();
         for (kind, entries) in [("object", objects), ("remains", remains)] {
             for (address, bytes) in entries {
                 let plain = match encryption {

@@ -106,8 +106,10 @@ impl Cluster {
     }
 
     fn run(machines: Vec<Machine>, first_id: NodeId) -> Outcome<Cluster> {
-        let (network, runtime) = (Network::new(machines[0].seed), Runtime::new(machines[0].seed));
-        let (running, archives) = (BTreeMap::new(), Archives::default());
+        let network = Network::new(machines[0].seed);
+        let runtime = Runtime::new(machines[0].seed);
+        let running = BTreeMap::new();
+        let archives = Archives::default();
         let mut cluster =
             Cluster { machines, running, leading: 0, first_id, archives, network, runtime };
         (0..cluster.machines.len()).try_for_each(|at| cluster.start(at))?;
@@ -120,7 +122,8 @@ impl Cluster {
     }
 
     fn start(&mut self, at: usize) -> Outcome {
-        let (id, waiting) = (self.id_of(at), self.runtime.handle());
+        let id = self.id_of(at);
+        let waiting = self.runtime.handle();
         let db = self.machines[at].options().as_member().open(FOLDER)?;
         let archive = &db.database().shard.env.archive;
         self.archives.lock().insert(id, Arc::downgrade(archive));
@@ -144,7 +147,8 @@ impl Cluster {
         weather.nodes.insert(id, node.clone());
         weather.started.insert(id, (log, returning.probation().clone()));
         drop(weather);
-        let (asking, reporting) = (self.network.clone(), self.network.clone());
+        let asking = self.network.clone();
+        let reporting = self.network.clone();
         waiting.run_later(async move {
             let ask = |other| {
                 let network = asking.clone();

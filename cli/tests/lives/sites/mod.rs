@@ -144,7 +144,8 @@ impl Machine {
 
     /// Another machine with a copy of `disk`, and a clock of its own that shows `wall_us`. It reaches the same bucket.
     pub fn other(&self, disk: &SimDisk, wall_us: i64, seed: u64) -> Machine {
-        let (disk, clock) = (disk.process_crash_image(), SimClock::new(wall_us));
+        let disk = disk.process_crash_image();
+        let clock = SimClock::new(wall_us);
         disk.set_volume(seed);
         Machine { disk, clock, seed, ..self.clone() }
     }

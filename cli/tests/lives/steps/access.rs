@@ -22,9 +22,11 @@ pub const STEPS: &[Step] = &[
 
 fn create(life: &mut Life) -> Outcome {
     let role = life.pick(&["reader", "writer", "operator", "eraser", "admin"]);
-    let (name, collection) = (format!("user-{}", life.next_number()), life.pick(&NAMES));
+    let name = format!("user-{}", life.next_number());
+    let collection = life.pick(&NAMES);
     life.note(format!("{name}: {role} of {collection}"));
-    let (roles, on) = (vec![role.to_owned()], vec![Pattern::parse(collection)?]);
+    let roles = vec![role.to_owned()];
+    let on = vec![Pattern::parse(collection)?];
     let new = NewToken { name: name.clone(), roles, on, ..NewToken::default() };
     let Answer::Issued(issued) =
         life.site.engine().manage_access(&AccessRequest::CreateToken(new))?
@@ -72,13 +74,15 @@ pub fn log_in(engine: &Db, token: &Token) -> blockdb::Result<Db> {
 
 /// A user reads and writes if the role allows it, and tries each call that it does not allow.
 fn try_everything(life: &mut Life) -> Outcome {
-    let (token, (name, key)) = (life.pick(&life.model.tokens.clone()), life.pick_record());
+    let token = life.pick(&life.model.tokens.clone());
+    let (name, key) = life.pick_record();
     life.note(format!("{} uses {name}", token.name));
     if token.is_revoked {
         return check_revoked(life, &token);
     }
     let db = log_in(&life.site.engine(), &token)?;
-    let (collection, key) = (db.collection(&name), key_text(key));
+    let collection = db.collection(&name);
+    let key = key_text(key);
     let role = if token.collection == name { token.role } else { "none" };
     let refused = |what: &str, result: blockdb::Result<()>| {
         let code = result.as_ref().err().map(blockdb::Error::code);

@@ -115,7 +115,8 @@ fn verify_earlier(life: &mut Life, name: &str) -> Outcome {
         answer => Some(answer?),
     };
     for answer in life.model.log(name).answer.take().into_iter().chain(last) {
-        let (collection, expect) = (Some(name.to_owned()), Some(answer));
+        let collection = Some(name.to_owned());
+        let expect = Some(answer);
 let options = VerifyOptions { collection, threads: 1, expect, ..Default::default() };
         let report = life.site.engine().verify(&options, &|_, _| {})?;
         // An erasure can prevent the audit of a statement.
@@ -127,7 +128,8 @@ let options = VerifyOptions { collection, threads: 1, expect, ..Default::default
 
 /// Asks one question of each kind. They share a statement.
 fn compare_answers(life: &mut Life, name: &str) -> Outcome {
-    let (log, plain) = (life.model.logs[name].clone(), ProveFindOptions::default());
+    let log = life.model.logs[name].clone();
+    let plain = ProveFindOptions::default();
     let all = answer(life, name, doc! {}, &plain)?;
     require_entries(&log, &all, log.newest(u64::MAX))?;
 
@@ -158,7 +160,8 @@ fn compare_index(
     log: &Log,
     (until, earlier): (u64, &ProveFindOptions),
 ) -> Outcome {
-    let (person, from) = (life.dice.below(PEOPLE), life.dice.below(20));
+    let person = life.dice.below(PEOPLE);
+    let from = life.dice.below(20);
     let filter = doc! { "person": address(person), "n": { "$gte": from as i64 } };
     let matches =
         |it: &&Entry| it.fate != Fate::Erased && it.key % PEOPLE == person && it.number >= from;

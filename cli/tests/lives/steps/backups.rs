@@ -43,7 +43,8 @@ pub fn back_up(life: &mut Life) -> Outcome<Backup> {
 /// Checks the backup that has just returned `report`, and returns a copy of it. It contains no erased document, and needs the archive only
 /// if it says so.
 pub fn check(life: &mut Life, report: &BackupReport) -> Outcome<Backup> {
-    let (machine, refers) = (life.machine(), report.referred > 0);
+    let machine = life.machine();
+    let refers = report.referred > 0;
     require!(!refers || machine.archive.backups != "copies", "the settings forbid {report:?}");
     let gone = life.model.erased.union(&life.model.purged).copied().collect();
     checks::absent(&machine, BACKUP, &gone)?;
@@ -131,7 +132,8 @@ pub fn restore_on(
 
 fn continue_on(life: &mut Life, machine: Machine) -> Outcome {
     life.site = sites::start(life.way, machine)?;
-    (life.wrong_since_us, life.may_doubt) = (None, true);
+    life.wrong_since_us = None;
+    life.may_doubt = true;
     Ok(())
 }
 
@@ -148,13 +150,15 @@ fn restore_earlier(life: &mut Life) -> Outcome {
     life.note(format!("backup {at}"));
     // The later backups belong to the lost history.
     life.backups.truncate(at + 1);
-    let (backup, erasures) = (life.backups[at].clone(), life.db().erasures()?);
+    let backup = life.backups[at].clone();
+    let erasures = life.db().erasures()?;
     let machine = restore(life, &backup, |options| options.apply_erasures(Some(&erasures)))?;
     let lost = std::mem::replace(&mut life.model, backup.model);
     life.losses += 1;
     continue_on(life, machine)?;
 
-    let (mut gone, mut requested) = (BTreeSet::new(), BTreeSet::new());
+    let mut gone = BTreeSet::new();
+    let mut requested = BTreeSet::new();
     for (name, log) in &life.model.logs {
         let found = checks::by_number(life.db().collection(name).changes(None, None)?)?;
         // A dropped collection is purged after some days, and the file lists it from then on.

@@ -17,9 +17,11 @@ const JUMPS_DAYS: [i64; 5] = [-400, 45, 300, 4000, 4000];
 const WRONG_US_MAX: i64 = 20 * HOUR_US;
 
 fn jump(life: &mut Life) -> Outcome {
-    let (days, at) = (life.pick(&JUMPS_DAYS), life.site.leading());
+    let days = life.pick(&JUMPS_DAYS);
+    let at = life.site.leading();
     life.note(format!("machine {at}: by {days} days"));
-    (life.wrong_since_us, life.may_doubt) = (Some(life.now_us), true);
+    life.wrong_since_us = Some(life.now_us);
+    life.may_doubt = true;
     if life.dice.chance(1, 4) {
         life.machine().clock.advance_wall_us(days * DAY_US);
         return Ok(());

@@ -58,7 +58,8 @@ fn find(life: &mut Life) -> Outcome {
 }
 
 fn drop_collection(life: &mut Life) -> Outcome {
-    let (name, purge) = (life.pick_collection(), life.dice.chance(1, 2));
+    let name = life.pick_collection();
+    let purge = life.dice.chance(1, 2);
     life.note(format!("{name}, purge: {purge}"));
     // Each hold prevents a drop, also one that protects no record.
     let is_held = !life.model.logs[&name].holds.is_empty();

@@ -31,7 +31,8 @@ pub fn destroy<T>(
     is_held: bool,
     act: impl Fn(&Life) -> blockdb::Result<T>,
 ) -> Outcome<Option<T>> {
-    let (log, now_us) = (&life.model.logs[name], life.now_us);
+    let log = &life.model.logs[name];
+    let now_us = life.now_us;
     let meant = || log.live().filter(|entry| is_meant(entry));
     let error = match act(life) {
         Ok(done) => {
@@ -61,7 +62,8 @@ pub fn destroy<T>(
 
 /// Erases all revisions of a key.
 pub fn call(life: &Life, name: &str, key: u64, in_background: bool) -> blockdb::Result<Erased> {
-    let (revisions, reason) = (ErasedRevisions::All, "a request".to_owned());
+    let revisions = ErasedRevisions::All;
+    let reason = "a request".to_owned();
     let options = EraseOptions { revisions, reason, in_background };
     life.db().collection(name).erase(&[&key_text(key)], &options)
 }
@@ -73,7 +75,8 @@ pub fn numbers_of(life: &Life, name: &str, key: u64) -> BTreeSet<u64> {
 }
 
 fn erase_key(life: &mut Life) -> Outcome {
-    let ((name, key), in_background) = (life.pick_record(), life.dice.chance(1, 2));
+    let (name, key) = life.pick_record();
+    let in_background = life.dice.chance(1, 2);
     erase(life, &name, key, in_background)
 }
 
@@ -127,7 +130,8 @@ pub fn repeat(life: &mut Life, name: &str, key: u64) -> Outcome {
 }
 
 fn erase_person(life: &mut Life) -> Outcome {
-    let (person, reason) = (life.dice.below(PEOPLE), format!("request {}", life.next_number()));
+    let person = life.dice.below(PEOPLE);
+    let reason = format!("request {}", life.next_number());
     life.note(format!("person {person}"));
     // The spelling of an address does not matter.
     let report = life.db().erase_subject(&address(person).to_uppercase(), &reason)?;

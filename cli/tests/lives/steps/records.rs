@@ -45,7 +45,8 @@ fn create(life: &mut Life) -> Outcome {
 }
 
 fn write(life: &mut Life) -> Outcome {
-    let (name, db) = (life.pick_collection(), life.db());
+    let name = life.pick_collection();
+    let db = life.db();
     for _ in 0..=life.dice.below(3) {
         write_one(life, &db, &name)?;
     }
@@ -66,7 +67,8 @@ pub fn write_one(life: &mut Life, db: &Db, name: &str) -> Outcome {
 pub fn write_with_key(life: &mut Life, db: &Db, name: &str, (number, key): (u64, u64)) -> Outcome {
     life.note(format!("{name}: record {number} with the key {key}"));
     let record = store(db, name, number, key)?;
-    let (written_us, dated_us) = (life.now_us, record.timestamp.micros());
+    let written_us = life.now_us;
+    let dated_us = record.timestamp.micros();
     life.model.log(name).entries.push(Entry { number, key, written_us, dated_us, fate: Fate::Kept });
     Ok(())
 }

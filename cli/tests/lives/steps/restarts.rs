@@ -73,8 +73,10 @@ fn read_only(life: &mut Life) -> Outcome {
 
 /// Runs `act`. Returns its result, and the ending of a process that was killed at a random moment of it.
 pub fn kill_during<T>(life: &mut Life, act: impl FnOnce(&mut Life) -> T) -> (T, Ending) {
-    let (disk, image) = (life.machine().disk, Arc::new(OnceLock::new()));
-    let (target, left) = (image.clone(), AtomicU64::new(life.dice.below(CHANGES_MAX)));
+    let disk = life.machine().disk;
+    let image = Arc::new(OnceLock::new());
+    let target = image.clone();
+    let left = AtomicU64::new(life.dice.below(CHANGES_MAX));
     let bucket = life.machine().bucket;
     disk.observe(Some(Arc::new(move |disk: &SimDisk, _: &_| {
         if left.fetch_sub(1, Ordering::Relaxed) == 0 {

@@ -17,7 +17,8 @@ pub const STEPS: &[Step] = &[
 ];
 
 fn set_minimum(life: &mut Life) -> Outcome {
-    let (name, days) = (life.pick_collection(), life.pick(&DAYS));
+    let name = life.pick_collection();
+    let days = life.pick(&DAYS);
     let log = life.model.log(&name);
     let is_valid = days >= log.min_days && (log.max_days == 0 || days <= log.max_days);
     if configure(life, &name, "retain_min_days", days, is_valid)? {
@@ -27,7 +28,8 @@ fn set_minimum(life: &mut Life) -> Outcome {
 }
 
 fn set_maximum(life: &mut Life) -> Outcome {
-    let (name, days) = (life.pick_collection(), life.pick(&DAYS));
+    let name = life.pick_collection();
+    let days = life.pick(&DAYS);
     let is_valid = days >= life.model.log(&name).min_days;
     if configure(life, &name, "retain_max_days", days, is_valid)? {
         life.model.log(&name).max_days = days;

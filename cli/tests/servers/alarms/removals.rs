@@ -220,8 +220,8 @@ fn a_record_with_an_early_time_is_also_kept_in_a_new_collection() {
 #[test]
 fn a_monitor_that_has_lost_its_memory_still_keeps_the_protected_records_of_a_purged_collection() {
     let shell = watched("", "blockdb configure payments retain_min_days=3650", COPY);
-    let (options, acknowledged) =
-        ("--copy copy --ignore payments", "--copy copy --ignore payments --acknowledge");
+    let options = "--copy copy --ignore payments";
+    let acknowledged = "--copy copy --ignore payments --acknowledge";
     let db = open_ahead(&shell.path("data"), 11 * 366);
     ["p-1", "p-2"].iter().for_each(|key| erase(&db, "payments", key));
     db.close().unwrap();
@@ -239,7 +239,8 @@ fn the_user_and_the_reason_of_the_newest_of_many_erasures_are_shown() {
     let shell = watched("", "true", "");
     let db = Db::open(shell.path("data")).unwrap();
     for number in 0..25 {
-        let (users, key) = (db.collection("users"), format!("u-{number}"));
+        let users = db.collection("users");
+        let key = format!("u-{number}");
         users.insert((key.as_str(), blockdb::doc! {})).unwrap();
         let reason = format!("request {number}");
         users.erase(&[&key], &blockdb::EraseOptions { reason, ..Default::default() }).unwrap();

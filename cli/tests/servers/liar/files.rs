@@ -18,7 +18,8 @@ const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/vectors/lies.j
 #[ignore = "it replaces a committed file; run it after a change of the lies"]
 fn write_the_files_of_each_lie() {
     let mut dice = Dice::new(SEED);
-    let (truth, mut lines) = (Truth::new(&mut dice), String::new());
+    let truth = Truth::new(&mut dice);
+    let mut lines = String::new();
     for lie in LIES {
         let shell = Shell::new();
         let manner = lie.prepare(&truth, &shell, &mut dice);
@@ -26,7 +27,8 @@ fn write_the_files_of_each_lie() {
         let proxy = Proxy::start(&server.url, &truth.server.url, manner.clone());
         let text = |name: &str| std::fs::read_to_string(shell.path(name)).unwrap_or_default();
         for audit in [Audit::Receipt, Audit::Answer, Audit::Evidence] {
-            let (name, demand) = (format!("{audit:?}"), lie.demand(audit, &manner));
+            let name = format!("{audit:?}");
+            let demand = lie.demand(audit, &manner);
             // If no proof from the auditor's checkpoint exists, the operator hands over a file without one.
             let is_made = [true, false].into_iter().any(|passes_file| {
                 Auditor { shell: &shell, url: &proxy.url, key: &truth.key, passes_file }.run(audit);

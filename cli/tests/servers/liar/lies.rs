@@ -52,8 +52,10 @@ pub fn copy(from: &Path, to: &Path) {
 
 impl Truth {
     pub fn new(dice: &mut Dice) -> Truth {
-        let (shell, before) = (Shell::new(), 1 + dice.below(40));
-        let (key, data) = (format!("p-{before:03}"), shell.path("data"));
+        let shell = Shell::new();
+        let before = 1 + dice.below(40);
+        let key = format!("p-{before:03}");
+        let data = shell.path("data");
         let mut step = |kept_as: &str, change: &dyn Fn(&Db, &mut Dice)| {
             let db = Db::open(&data).unwrap();
             change(&db, dice);
@@ -151,7 +153,8 @@ impl Lie {
             Lie::RollsBackOther => "before-end",
             _ => "genuine",
         };
-        let (data, key) = (shell.path("data"), truth.key.as_str());
+        let data = shell.path("data");
+        let key = truth.key.as_str();
         copy(&truth.shell.path(folder), &data);
         for name in ["auditor.key", "seen", "copy", "remembers"] {
             copy(&truth.shell.path(name), &shell.path(name));
@@ -159,8 +162,8 @@ impl Lie {
 
         let is_ahead = self == Lie::Erases && dice.chance(1, 2);
         let db = if is_ahead { open_ahead(&data, 11 * 366) } else { Db::open(&data).unwrap() };
-        let (payments, smaller) =
-            (db.collection("payments"), doc! { "customer": "ada", "amount": 10 });
+        let payments = db.collection("payments");
+        let smaller = doc! { "customer": "ada", "amount": 10 };
         match self {
             Lie::Honest | Lie::Omits => pay(&payments, 200..201 + dice.below(60), dice),
             Lie::Replaces => {

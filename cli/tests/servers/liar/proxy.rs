@@ -65,10 +65,13 @@ impl Proxy {
         connector.set_nodelay(true);
         let client = Client::builder(TokioExecutor::new()).http2_only(true).build(connector);
         let forward = move |request: Request<Incoming>| {
-            let (plan, client) = (plan.clone(), client.clone());
+            let plan = plan.clone();
+            let client = client.clone();
             async move {
-                let ((forged, genuine, manner), (mut head, body)) = (&*plan, request.into_parts());
-                let (mut body, path) = (body.collect().await?.to_bytes().to_vec(), head.uri.path());
+                let (forged, genuine, manner) = &*plan;
+                let (mut head, body) = request.into_parts();
+                let mut body = body.collect().await?.to_bytes().to_vec();
+                let path = head.uri.path();
                 let is_genuine = manner.apply(path.rsplit('/').next().unwrap(), &mut body);
                 head.uri =
                     format!("{}{path}", if is_genuine { genuine } else { forged }).parse()?;

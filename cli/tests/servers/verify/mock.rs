@@ -30,11 +30,15 @@ impl Mock {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         listener.set_nonblocking(true).unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let (runtime, answers) = (Runtime::new().unwrap(), Arc::new(AtomicUsize::new(0)));
-        let (real, counted) = (real.to_owned(), answers.clone());
+        let runtime = Runtime::new().unwrap();
+        let answers = Arc::new(AtomicUsize::new(0));
+        let real = real.to_owned();
+        let counted = answers.clone();
         let client = Client::builder(TokioExecutor::new()).http2_only(true).build_http();
         let service = hyper::service::service_fn(move |request: Request<Incoming>| {
-            let (real, counted, client) = (real.clone(), counted.clone(), client.clone());
+            let real = real.clone();
+            let counted = counted.clone();
+            let client = client.clone();
             async move {
                 let (mut head, body) = request.into_parts();
                 let body = body.collect().await.unwrap().to_bytes();

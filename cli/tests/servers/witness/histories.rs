@@ -368,7 +368,8 @@ fn a_witness_logs_the_signed_checkpoint_of_a_log_that_was_rolled_back() {
     watched.shell.ok("mv data original && mv old data");
     let older = watched.shell.ok("blockdb checkpoint orders");
     assert_eq!(watched.shell.run(&watched.ask).status, 3);
-    let (log, root) = (watched.witness.log_after_kill(), older.lines().nth(2).unwrap());
+    let log = watched.witness.log_after_kill();
+    let root = older.lines().nth(2).unwrap();
     assert!(log.contains("smaller than the cosigned one") && log.contains(root), "{log}");
 }
 
@@ -478,7 +479,8 @@ fn an_auditor_who_saw_the_second_history_first_does_not_accept_the_original() {
 #[test]
 fn a_second_history_of_a_reserved_log_is_not_called_witnessed() {
     let watched = Watched::new();
-    let (shell, ask) = (&watched.shell, &watched.ask);
+    let shell = &watched.shell;
+    let ask = &watched.ask;
     shell.ok(&format!("{ask} && cp -r data snapshot"));
     let ran = watched.verify("--witnesses 1");
     assert!(ran.status == 0 && !ran.stdout.contains("second history"), "{ran:?}");

@@ -137,7 +137,8 @@ fn an_event_names_each_refused_call_until_its_user_has_caused_too_many() {
     let clock = SimClock::new(SECOND_US);
     let served = Served::simulated(&clock);
     let login = |name: &str| served.login(&served.token(name, &["reader"], &["own"]));
-    let (noisy, other) = (login("noisy"), login("other"));
+    let noisy = login("noisy");
+    let other = login("other");
     let read = |db: &Db, name: &str| code(db.collection(name).get("1"));
     for place in 0..DISTINCT_MAX - 1 {
         assert_eq!(read(&noisy, &format!("c{place}")), Code::PermissionDenied);
@@ -270,7 +271,8 @@ fn a_token_has_expired_if_either_clock_is_past_its_end() {
     let clock = SimClock::new(1_790_000_000 * SECOND_US);
     let served = Served::simulated(&clock);
     let hour = |name: &str| {
-        let (name, roles) = (name.to_owned(), vec!["reader".to_owned()]);
+        let name = name.to_owned();
+        let roles = vec!["reader".to_owned()];
         served.issue(NewToken { name, roles, expires_in_seconds: Some(3600), ..Default::default() })
     };
     let token = hour("before").token;

@@ -55,13 +55,16 @@ impl Collection {
     /// Inserts a document, a key with a document, or a [`Model`](crate::Model). The key must be new
     /// ([`crate::Collection::insert`]).
     pub async fn insert(&self, item: impl IntoItem) -> Result<Record> {
-        let (twin, item) = (self.0.clone(), Keyed::try_of(item)?);
+        let twin = self.0.clone();
+        let item = Keyed::try_of(item)?;
         wait(move || twin.insert(item.clone())).await
     }
 
     /// Inserts with a request id, so that a repetition has no second effect ([`crate::Collection::insert_once`]).
     pub async fn insert_once(&self, item: impl IntoItem, id: &RequestId) -> Result<Record> {
-        let (twin, item, id) = (self.0.clone(), Keyed::try_of(item)?, *id);
+        let twin = self.0.clone();
+        let item = Keyed::try_of(item)?;
+        let id = *id;
         wait(move || twin.insert_once(item.clone(), &id)).await
     }
 
@@ -203,7 +206,8 @@ impl Collection {
     where
         F: Future<Output = Result<Document>>,
     {
-        let (engine, options) = (self.0.engine.clone(), TransactionOptions::default());
+        let engine = self.0.engine.clone();
+        let options = TransactionOptions::default();
         let begin = move || Ok(api::Transaction::of(engine.begin(options)?, options));
         let mut tx = Transaction::from(wait(begin).await?);
         loop {
@@ -237,7 +241,9 @@ impl Collection {
 
     /// Erases the documents of these keys for ever. All proofs remain valid ([`crate::Collection::erase`]).
     pub async fn erase(&self, keys: &[&str], options: &EraseOptions) -> Result<Erased> {
-        let (twin, keys, options) = (self.0.clone(), owned(keys), options.clone());
+        let twin = self.0.clone();
+        let keys = owned(keys);
+        let options = options.clone();
         wait(move || twin.erase(&borrowed(&keys), &options)).await
     }
 
@@ -248,26 +254,31 @@ impl Collection {
         until: impl Into<LogBound>,
     ) -> Result<Vec<ErasureInfo>> {
         let twin = self.0.clone();
-        let (after, until): (LogBound, LogBound) = (after.into(), until.into());
+        let after: LogBound = after.into();
+        let until: LogBound = until.into();
         wait_once(move || twin.erasures(after, until)).await
     }
 
     /// Places a legal hold, which protects records from erasure ([`crate::Collection::hold`]).
     pub async fn hold(&self, name: &str, keys: &[&str], filter: Option<&Document>) -> Result<()> {
-        let (twin, name, keys) = (self.0.clone(), name.to_owned(), owned(keys));
+        let twin = self.0.clone();
+        let name = name.to_owned();
+        let keys = owned(keys);
         let filter = filter.cloned();
         wait(move || twin.hold(&name, &borrowed(&keys), filter.as_ref())).await
     }
 
     /// Writes the log into the folder `dir`, for third-party tools ([`crate::Collection::export_tlog`]).
     pub async fn export_tlog(&self, dir: impl AsRef<Path>) -> Result<TlogExport> {
-        let (twin, dir) = (self.0.clone(), dir.as_ref().to_owned());
+        let twin = self.0.clone();
+        let dir = dir.as_ref().to_owned();
         wait(move || twin.export_tlog(&dir, &|_, _| {})).await
     }
 
     /// Returns the newest revisions of several keys from one snapshot ([`crate::Collection::get_many`]).
     pub async fn get_many(&self, keys: &[&str]) -> Result<Vec<Option<Record>>> {
-        let (twin, keys) = (self.0.clone(), owned(keys));
+        let twin = self.0.clone();
+        let keys = owned(keys);
         wait(move || twin.get_many(&borrowed(&keys))).await
     }
 
@@ -278,7 +289,9 @@ impl Collection {
         fields: &[&str],
         options: IndexOptions,
     ) -> Result<IndexInfo> {
-        let (twin, index, fields) = (self.0.clone(), index.to_owned(), owned(fields));
+        let twin = self.0.clone();
+        let index = index.to_owned();
+        let fields = owned(fields);
         wait(move || twin.create_index(&index, &borrowed(&fields), options.clone())).await
     }
 
@@ -330,13 +343,16 @@ impl Collection {
         filter: Document,
         sum: Option<&str>,
     ) -> Result<VerifiedCount> {
-        let (twin, sum) = (self.0.clone(), sum.map(str::to_owned));
+        let twin = self.0.clone();
+        let sum = sum.map(str::to_owned);
         wait(move || twin.count_verified(filter.clone(), sum.as_deref())).await
     }
 
     /// Lets an index prove the completeness of its results ([`crate::Collection::make_provable`]).
     pub async fn make_provable(&self, index: &str, sum: Option<&str>) -> Result<IndexInfo> {
-        let (twin, index, sum) = (self.0.clone(), index.to_owned(), sum.map(str::to_owned));
+        let twin = self.0.clone();
+        let index = index.to_owned();
+        let sum = sum.map(str::to_owned);
         wait(move || twin.make_provable(&index, sum.as_deref())).await
     }
 
@@ -360,14 +376,17 @@ impl Collection {
         query: &Aggregate,
         tally: &Tally,
     ) -> Result<Vec<Document>> {
-        let (twin, query, tally) = (self.0.clone(), query.clone(), tally.clone());
+        let twin = self.0.clone();
+        let query = query.clone();
+        let tally = tally.clone();
         wait(move || twin.aggregate_tallying(&query, &tally)).await
     }
 
     /// Returns the keys that differ between the moments `after` and `until` ([`crate::Collection::diff`]).
     pub fn diff(&self, after: impl Into<LogBound>, until: impl Into<LogBound>) -> Stream<Change> {
         let twin = self.0.clone();
-        let (after, until): (LogBound, LogBound) = (after.into(), until.into());
+        let after: LogBound = after.into();
+        let until: LogBound = until.into();
         Stream::of(move || blocking(|| twin.diff(after, until)))
     }
 
@@ -378,8 +397,10 @@ impl Collection {
         after: impl Into<LogBound>,
         until: impl Into<LogBound>,
     ) -> Stream<Change> {
-        let (twin, key) = (self.0.clone(), key.to_owned());
-        let (after, until): (LogBound, LogBound) = (after.into(), until.into());
+        let twin = self.0.clone();
+        let key = key.to_owned();
+        let after: LogBound = after.into();
+        let until: LogBound = until.into();
         Stream::of(move || blocking(|| twin.diff_key(&key, after, until)))
     }
 
@@ -391,20 +412,24 @@ impl Collection {
         from: Option<u64>,
         to: Option<u64>,
     ) -> Result<Change> {
-        let (twin, key) = (self.0.clone(), key.to_owned());
+        let twin = self.0.clone();
+        let key = key.to_owned();
         wait_once(move || twin.diff_revisions(&key, from, to)).await
     }
 
     /// Returns all revisions in the order of the log, after `after` and up to `until` ([`crate::Collection::changes`]).
     pub fn changes(&self, after: impl Into<LogBound>, until: impl Into<LogBound>) -> Stream {
-        let (twin, after, until) = (self.0.clone(), after.into(), until.into());
+        let twin = self.0.clone();
+        let after = after.into();
+        let until = until.into();
         Stream::of(move || twin.changes(after, until))
     }
 
     /// Returns records as they are committed, after `after`. With `None`, it starts with the next commit
     /// ([`crate::Collection::watch`]).
     pub async fn watch(&self, after: impl Into<LogBound>) -> Result<Watch> {
-        let (twin, after) = (self.0.clone(), after.into());
+        let twin = self.0.clone();
+        let after = after.into();
         wait(move || twin.watch(after)).await.map(Watch::from)
     }
 
@@ -414,7 +439,9 @@ impl Collection {
         after: impl Into<LogBound>,
         filter: impl IntoFilter,
     ) -> Result<Watch> {
-        let (twin, after, filter) = (self.0.clone(), after.into(), filter.into_filter()?);
+        let twin = self.0.clone();
+        let after = after.into();
+        let filter = filter.into_filter()?;
         wait(move || twin.watch_matching(after, filter.clone())).await.map(Watch::from)
     }
 }

@@ -120,7 +120,8 @@ impl Db {
         name: &str,
         options: CollectionOptions,
     ) -> Result<Collection> {
-        let (twin, name) = (self.0.clone(), name.to_owned());
+        let twin = self.0.clone();
+        let name = name.to_owned();
         wait(move || twin.create_collection(&name, options.clone())).await.map(Collection::from)
     }
 
@@ -210,7 +211,8 @@ impl Db {
     /// Checks all stored data against its hashes and signatures ([`crate::Db::verify`]). If the future is dropped, the
     /// verification ends at the next block.
     pub async fn verify(&self, options: &VerifyOptions) -> Result<VerifyReport> {
-        let (twin, options) = (self.0.clone(), options.clone());
+        let twin = self.0.clone();
+        let options = options.clone();
         wait(move || {
             let stop = options.stop.clone().or_else(|| Some(stop_flag()));
             twin.verify(&VerifyOptions { stop, ..options.clone() }, &|_, _| {})
@@ -220,7 +222,8 @@ impl Db {
 
     /// Writes a backup into the folder `dir` while the database is in use ([`crate::Db::backup`]).
     pub async fn backup(&self, dir: impl AsRef<Path>) -> Result<BackupReport> {
-        let (twin, dir) = (self.0.clone(), dir.as_ref().to_owned());
+        let twin = self.0.clone();
+        let dir = dir.as_ref().to_owned();
         wait(move || twin.backup(&dir)).await
     }
 
@@ -341,7 +344,8 @@ impl Db {
     /// Returns the changes up to the present of the collections whose names begin with `prefix`, after the cursor `after`
     /// ([`crate::Db::changes`]).
     pub fn changes(&self, prefix: &str, after: Option<&str>) -> Stream<Event> {
-        let (twin, prefix) = (self.0.clone(), prefix.to_owned());
+        let twin = self.0.clone();
+        let prefix = prefix.to_owned();
         let after = after.map(str::to_owned);
         Stream::of(move || blocking(|| twin.changes(&prefix, after.as_deref())))
     }
@@ -349,7 +353,8 @@ impl Db {
     /// Returns the changes of these collections as they are committed. Without `after`, it starts with the next commit
     /// ([`crate::Db::watch`]).
     pub async fn watch(&self, prefix: &str, after: Option<&str>) -> Result<Watch> {
-        let (twin, prefix) = (self.0.clone(), prefix.to_owned());
+        let twin = self.0.clone();
+        let prefix = prefix.to_owned();
         let after = after.map(str::to_owned);
         wait(move || twin.watch(&prefix, after.as_deref())).await.map(Watch::from)
     }

@@ -159,7 +159,8 @@ fn step_of<T: 'static>(
     act: impl FnMut() -> Result<T> + Send + 'static,
     done: impl FnOnce(Result<T>) + Send + 'static,
 ) -> Step {
-    let (running, mut ends) = (Running::here(), Some((act, done)));
+    let running = Running::here();
+    let mut ends = Some((act, done));
     let step = move |turn: Result<&Arc<Resumable>>| {
         let Some((act, _)) = &mut ends else { return true };
         let run = |call: &Arc<Resumable>| {
@@ -219,7 +220,8 @@ impl Task {
                     pool.wake(&task);
                 }
             };
-            let (step, phase) = (Mutex::new(Some(step)), Mutex::new(Phase::New));
+            let step = Mutex::new(Some(step));
+            let phase = Mutex::new(Phase::New);
             Task { call: Resumable::with_patience(Patience::Long, wake), step, phase }
         })
     }
@@ -338,8 +340,8 @@ impl Pool {
         loop {
             let now_us = self.clock.monotonic_us();
             self.end_waits(&mut state, now_us);
-            let (is_first, stuck_us) =
-                (state.threads - state.idle <= THREADS, state.taken_us + STUCK_US);
+            let is_first = state.threads - state.idle <= THREADS;
+            let stuck_us = state.taken_us + STUCK_US;
             let is_taken = is_first || now_us >= stuck_us;
             if let Some(task) = state.ready.pop_front_if(|_| is_taken) {
                 *task.phase.lock() = Phase::Running;

@@ -50,7 +50,8 @@ impl Place {
     }
 
     fn put(&self, key: &str, n: i64) -> (Call, Receiver<Result<Record>>) {
-        let (notes, key) = (self.notes.clone(), key.to_owned());
+        let notes = self.notes.clone();
+        let key = key.to_owned();
         self.start(move || notes.put(&key, doc! { "n": n }, None))
     }
 

@@ -113,7 +113,8 @@ impl Checker<'_> {
                     Some(ErasedBy { seq: act.seq, time, reason: erasure.reason.clone() });
             }
         }
-        let (missing, stated) = (tally.missing.count(), removals.records());
+        let missing = tally.missing.count();
+        let stated = removals.records();
         if missing > stated {
             let text = format!(
                 "{missing} documents of {name:?} are gone, but its erasures count only {stated}"
@@ -145,7 +146,9 @@ impl Checker<'_> {
         report: &mut VerifyReport,
     ) -> Result<bool> {
         let signed = log.checkpoint();
-        let (name, what, kept) = (held.collection(), held.what, &held.checkpoint);
+        let name = held.collection();
+        let what = held.what;
+        let kept = &held.checkpoint;
         if LogName::of(&kept.origin).name != LogName::of(&signed.origin).name {
             report.faults.push(held.missing());
             return Ok(false);
@@ -157,7 +160,8 @@ impl Checker<'_> {
             }
             return Ok(false);
         }
-        let (size, end) = (kept.size, signed.size);
+        let size = kept.size;
+        let end = signed.size;
         let contradiction = if size > end {
             format!(
                 "{what} is of {size} entries, the log has {end}: it was rolled back, or this is an older copy"
@@ -221,8 +225,9 @@ impl Checker<'_> {
         proceed: &dyn Fn(u64) -> Result<()>,
     ) -> Result<Tally> {
         in_scratch(&self.host, false, |pool, dir| {
-            let (mut ledger, mut block, mut maps) =
-                (None::<Ledger>, Vec::new(), MapCheck::default());
+            let mut ledger = None::<Ledger>;
+            let mut block = Vec::new();
+            let mut maps = MapCheck::default();
             let dir = dir.join("log");
             pool.vfs().create_dir(&dir).during("create folder", &dir)?;
             let mut tally = log.read(0..size, &mut |leaves| {
@@ -237,8 +242,8 @@ impl Checker<'_> {
                         continue;
                     }
                     let ledger = ledger.get_or_insert_with(|| {
-                        let (cache, options) =
-                            (Arc::new(BlockCache::new(CACHE_BYTES)), LedgerOptions::default());
+                        let cache = Arc::new(BlockCache::new(CACHE_BYTES));
+                        let options = LedgerOptions::default();
                         Ledger::open(
                             pool.clone(),
                             cache,

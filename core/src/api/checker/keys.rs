@@ -39,8 +39,9 @@ pub fn known(db: &Db, options: &VerifyOptions, report: &mut VerifyReport) -> Res
             read => read?,
         }
     }
-    let (deciding, recorded, are_pinned) =
-        (Some(deciding), Some(recorded), options.verifier_keys.is_some());
+    let deciding = Some(deciding);
+    let recorded = Some(recorded);
+    let are_pinned = options.verifier_keys.is_some();
     let mut keys = KnownKeys { pairs, deciding, recorded, are_pinned, unreadable: false };
     keys.follow_rotations(report)?;
     Ok(keys)

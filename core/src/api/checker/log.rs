@@ -98,11 +98,13 @@ impl SignedLog {
         let parts = (count / PART_LEAVES_MIN).clamp(1, parts_max);
         let start =
             |part: u64| if part == parts { seqs.end } else { seqs.start + count / parts * part };
-        let (shared, mut others) = (Arc::new(Shared::default()), Vec::new());
+        let shared = Arc::new(Shared::default());
+        let mut others = Vec::new();
         let mut whole = (1..parts)
             .try_for_each(|part| {
-                let (log, shared, seqs) =
-                    (self.clone(), shared.clone(), start(part)..start(part + 1));
+                let log = self.clone();
+                let shared = shared.clone();
+                let seqs = start(part)..start(part + 1);
                 let result = Arc::new(Mutex::new(Err(Error::new(
                     crate::Code::Internal,
                     "a thread of verify has panicked",

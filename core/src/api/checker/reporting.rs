@@ -75,7 +75,8 @@ impl Checker<'_> {
                 report.interrupted = Some(Interrupted { collection: name.to_owned(), from_block });
             }
             Code::IntegrityViolation | Code::Corrupt => {
-                let (collection, reason) = (Some(name.to_owned()), error.reason());
+                let collection = Some(name.to_owned());
+                let reason = error.reason();
                 report.faults.push(Fault {
                     collection,
                     reason,
@@ -193,7 +194,8 @@ impl Found {
         } else if matches!(status, Status::Dropped | Status::Purged) {
             let by = act.actor.as_ref().map(|actor| format!(" by {actor:?}")).unwrap_or_default();
             let at = Timestamp::from_micros(act.time_us);
-            let (verb, size) = (status.as_str(), tombstone.map_or(0, |it| it.size));
+            let verb = status.as_str();
+            let size = tombstone.map_or(0, |it| it.size);
             let text = format!(
                 "the collection {name:?} was {verb} at {at}{by}, with {size} entries in its log"
             );

@@ -49,7 +49,8 @@ impl Collection {
     /// supported subset of JSON Schema. Errors: `invalid_argument` names the fault in the schema;
     /// `schema_violation` lists its incompatibilities with existing documents.
     pub fn set_schema(&self, schema: &Document) -> Result<u32> {
-        let (collection, schema) = (self.name.clone(), schema.clone());
+        let collection = self.name.clone();
+        let schema = schema.clone();
         self.perform(&SetSchema { collection, schema }).map(|set| set.version)
     }
 

@@ -20,7 +20,8 @@ impl Collection {
     ///
     /// Errors: `invalid_argument` names a stored revision that breaks these rules; `precondition_failed` if the index is not ready.
     pub fn make_provable(&self, index: &str, sum: Option<&str>) -> Result<IndexInfo> {
-        let (collection, index) = (self.name.clone(), index.to_owned());
+        let collection = self.name.clone();
+        let index = index.to_owned();
         self.perform(&MakeProvable { collection, index, sum: sum.map(str::to_owned) })
     }
 
@@ -96,8 +97,8 @@ impl Collection {
 
     fn request(&self, filter: impl IntoFilter, options: ProveFindOptions) -> Result<ProveFind> {
         let ProveFindOptions { history, totals, sum, as_of_seq, since, last } = options;
-        let (collection, filter) =
-            (self.name.clone(), Document::from_value(&filter.into_filter()?)?);
+        let collection = self.name.clone();
+        let filter = Document::from_value(&filter.into_filter()?)?;
         Ok(ProveFind {
             collection,
             filter,
@@ -139,7 +140,8 @@ struct Verified {
 
 impl Verified {
     fn begin(collection: &Collection, mut request: ProveFind) -> Result<Verified> {
-        let (trust, question) = (&collection.trust, request.question()?);
+        let trust = &collection.trust;
+        let question = request.question()?;
         trust.require_key()?;
         let expected = AnswerOptions {
             filter: Some(&question.filter),
@@ -168,7 +170,8 @@ impl Verified {
             let wait = WitnessWait::begin(collection.engine.embedded().is_none());
             suspension::blocking(|| wait.require(collection, trust.keys(), observed.checkpoint()))?;
             trust.warn(|assessment, keys| assessment.predecessor(keys, &head.checkpoint));
-            let (collection, ready) = (collection.clone(), Vec::new().into_iter());
+            let collection = collection.clone();
+            let ready = Vec::new().into_iter();
             let mut verified = Verified { collection, request, checker, ready, has_ended: false };
             return verified.accept(pieces).map(|()| verified);
         }
@@ -200,7 +203,8 @@ impl Iterator for Verified {
         while self.ready.len() == 0 && !self.has_ended {
             let piece = self.collection.piece(&mut self.request);
             if let Err(error) = piece.and_then(|bytes| self.accept(Pieces(&bytes))) {
-                (self.ready, self.has_ended) = (Vec::new().into_iter(), true);
+                self.ready = Vec::new().into_iter();
+                self.has_ended = true;
                 return Some(Err(error));
             }
         }

@@ -17,7 +17,8 @@ impl Collection {
     pub fn await_leaves(&self, seen: Option<u64>) -> Result<u64> {
         let remote = || Error::new(Code::Unsupported, "a server reports changes only by `watch`");
         let database = self.engine.embedded().ok_or_else(remote)?;
-        let (shard, published) = (&database.shard, &database.shard.env.published);
+        let shard = &database.shard;
+        let published = &database.shard.env.published;
         repeatable(|| {
             loop {
                 let count = published.seen();

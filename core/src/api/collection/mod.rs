@@ -270,7 +270,8 @@ impl Collection {
         query: &Aggregate,
         tally: &crate::Tally,
     ) -> Result<Vec<Document>> {
-        let (collection, query) = (self.name.clone(), query.clone());
+        let collection = self.name.clone();
+        let query = query.clone();
         let list = self.perform(&AggregateRecords { collection, query })?;
         tally.add(list.left_out);
         Ok(list.groups)

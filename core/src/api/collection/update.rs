@@ -54,7 +54,8 @@ impl Collection {
         default: Option<Document>,
         mut change: impl FnMut(Document) -> Result<Document>,
     ) -> Result<Record> {
-        let (name, options) = (self.name(), TransactionOptions::default());
+        let name = self.name();
+        let options = TransactionOptions::default();
         let attempt = |tx: &Transaction| {
             let own = tx.collection(name);
             let found = own.get_for_update(key)?.map(|record| record.document);
@@ -124,7 +125,9 @@ impl Transaction {
         let (Some(written), Some(time)) = (written, &committed.timestamp) else {
             return Err(Error::invalid(format!("the transaction has not written {key:?}")));
         };
-        let (seq, revision, timestamp) = (written.seq, written.revision, Timestamp::parse(time)?);
+        let seq = written.seq;
+        let revision = written.revision;
+        let timestamp = Timestamp::parse(time)?;
         Ok(Record { seq, revision, timestamp, ..staged })
     }
 }

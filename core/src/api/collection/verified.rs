@@ -69,7 +69,8 @@ impl Collection {
     /// Like [`Collection::observe`], also for a checkpoint of an earlier log of this collection.
     fn compare(&self, origin: &str, note: &str) -> Result<Observed> {
         self.trust.observe(origin, note, |held_size, shown_size| {
-            let (from_size, to_size) = (held_size.min(shown_size), held_size.max(shown_size));
+            let from_size = held_size.min(shown_size);
+            let to_size = held_size.max(shown_size);
             self.consistency(from_size, to_size).map(|proof| proof.path)
         })
     }

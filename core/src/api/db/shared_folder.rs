@@ -116,7 +116,8 @@ impl SharedFolder {
     /// Connects to the process that shares the folder `path`. `None` if there is none, and `locked` if it does not answer within
     /// `wait_ms`. If `options` have no server, this process never becomes the owner.
     pub fn join(options: &Options, path: &Path) -> Result<Option<Db>> {
-        let (folder, clock) = (SharedFolder::new(options, path)?, &options.host.clock);
+        let folder = SharedFolder::new(options, path)?;
+        let clock = &options.host.clock;
         let begun_us = clock.monotonic_us();
         let patience_ms = options.wait_ms.max(COMMAND_OPENED_WITHIN.as_millis() as u64);
         let mut first_owner = None;
@@ -276,7 +277,8 @@ impl SharedFolder {
         let guest = Guest::of(&*self.options.host.vfs, &self.dir)?;
         let connected = connections::connect(&self.dir).and_then(|(mut stream, secret)| {
             let guest = guest.with_secret(secret, &self.options.host.random);
-            let (mut challenge, mut welcome) = (Challenge::default(), Stamp::default());
+            let mut challenge = Challenge::default();
+            let mut welcome = Stamp::default();
             stream.set_read_timeout(Some(WELCOMED_WITHIN))?;
             stream.read_exact(&mut challenge)?;
             let proof = guest.prove(&challenge);

@@ -38,7 +38,8 @@ impl Db {
         options: &SubjectOptions,
     ) -> Result<SubjectReport> {
         let SubjectOptions { tenant, on, all_revisions, dry_run, .. } = options.clone();
-        let (subject, reason) = (subject.to_owned(), reason.to_owned());
+        let subject = subject.to_owned();
+        let reason = reason.to_owned();
         self.perform(&EraseSubject { subject, reason, tenant, on, all_revisions, dry_run })
     }
 

@@ -23,7 +23,8 @@ impl Db {
         options: &VerifyOptions,
         progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<VerifyReport> {
-        let (mut options, own) = (options.clone(), self.trust.keys());
+        let mut options = options.clone();
+        let own = self.trust.keys();
         let has_demands = !own.checkpoints().is_empty() || own.witnesses_min() > 0;
         // A database in memory trusts its own key, which the caller has not asked for.
         let is_in_memory = self.engine.embedded().is_some_and(|it| it.shard.env.is_in_memory);
@@ -118,7 +119,8 @@ impl Db {
         options: &VerifyOptions,
         progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<VerifyReport> {
-        let (stop, threads) = (options.stop.clone().unwrap_or_default(), options.threads);
+        let stop = options.stop.clone().unwrap_or_default();
+        let threads = options.threads;
         operation::perform(
             &*self.engine,
             &Verify::of(options),
@@ -137,7 +139,8 @@ impl Db {
         if keys.witness_count() == 0 || !report.is_clean() {
             return Ok(());
         }
-        let (verdict, required) = (&mut report.assessment, keys.witnesses_min());
+        let verdict = &mut report.assessment;
+        let required = keys.witnesses_min();
         if required == 0 {
             let text = "the witnesses in the verifier keys are not required, so they may not have signed, and this can be a second \
                         history; add --witnesses 1, or the line `witnesses 1` to the keys";
@@ -146,7 +149,8 @@ impl Db {
         }
         let is_named = report.collections.iter().all(|it| it.name == report.collections[0].name);
         let wait = WitnessWait::begin(source == ReportSource::Logs);
-        let (mut signed, mut is_complete) = (0, true);
+        let mut signed = 0;
+        let mut is_complete = true;
         for (name, checkpoint) in logs {
             let error =
                 match checkpoint.and_then(|it| wait.require(&self.collection(name), keys, &it)) {

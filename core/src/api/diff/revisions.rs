@@ -25,7 +25,8 @@ pub(super) struct Revisions {
 impl Revisions {
     /// The revisions that match `filter` and were committed up to `as_of`.
     pub fn new(collection: &Collection, filter: Object, as_of: LogBound) -> Self {
-        let (collection, records) = (collection.clone(), Box::new(std::iter::empty()));
+        let collection = collection.clone();
+        let records = Box::new(std::iter::empty());
         Revisions { collection, filter, as_of, records, left: 0, last: None }
     }
 
@@ -45,7 +46,8 @@ impl Revisions {
 
     fn step(&mut self) -> Result<Option<Record>> {
         if self.left == 0 {
-            (self.records, self.left) = (self.query()?, DIFF_RECORDS_AT_ONCE);
+            self.records = self.query()?;
+            self.left = DIFF_RECORDS_AT_ONCE;
         }
         let Some(record) = self.records.next().transpose()? else { return Ok(None) };
         self.left -= 1;
@@ -62,7 +64,8 @@ impl Iterator for Revisions {
     fn next(&mut self) -> Option<Self::Item> {
         let step = self.step();
         if !matches!(step, Ok(Some(_))) {
-            (self.records, self.left) = (Box::new(std::iter::empty()) as Records, 1);
+            self.records = Box::new(std::iter::empty()) as Records;
+            self.left = 1;
         }
         step.transpose()
     }

@@ -134,10 +134,12 @@ impl<'a> Bulk<'a> {
         &mut self,
         items: &mut dyn Iterator<Item = Incoming>,
     ) -> Option<(PreparedBatch, Places)> {
-        let (target, collection) = (self.target, self.view.collection.clone());
+        let target = self.target;
+        let collection = self.view.collection.clone();
         let size = self.options.batch.max(1);
         let expected = items.size_hint().1.unwrap_or(usize::MAX).min(size).min(4096);
-        let (indexes, refused) = (Vec::with_capacity(expected), Vec::new());
+        let indexes = Vec::with_capacity(expected);
+        let refused = Vec::new();
         let mut places = Places {
             indexes,
             refused,
@@ -213,14 +215,18 @@ impl<'a> Bulk<'a> {
         items: &mut dyn Iterator<Item = Incoming>,
         committed: &mut dyn FnMut(u64, &BulkResult),
     ) -> Result<()> {
-        let (target, view, skipping) = (self.target, self.view.clone(), self.options.skipping);
+        let target = self.target;
+        let view = self.view.clone();
+        let skipping = self.options.skipping;
         std::thread::scope(|scope| {
             let (give, take) = mpsc::channel::<PreparedBatch>();
             let (answer, outcomes) = mpsc::channel::<Outcome>();
             let stages = Arc::new(Stages::new(&target.database.shard, take, answer));
             for _ in 0..2 {
                 let name = "blockdb-bulk";
-                let (running, stages, view) = (Running::here(), stages.clone(), &view);
+                let running = Running::here();
+                let stages = stages.clone();
+                let view = &view;
                 let work = move || running.within(|| stages.run(target, view, skipping));
                 let started = Builder::new().name(name.to_owned()).spawn_scoped(scope, work);
                 started.map_err(|cause| not_started(name, &cause))?;
@@ -320,7 +326,8 @@ fn ahead_max(under_way: &VecDeque<Places>) -> usize {
 }
 
 fn commit(target: Target<'_>, view: &View, batch: PreparedBatch, skipping: Skipping) -> Outcome {
-    let (shard, locks) = (&target.database.shard, &target.database.locks);
+    let shard = &target.database.shard;
+    let locks = &target.database.locks;
     target.counted(view, Counted::Insert, || {
         let checked = transaction::check_batch(shard, locks, view, batch, skipping)?;
         Ok(checked.commit(shard)?.swap_remove(0))

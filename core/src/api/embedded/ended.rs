@@ -76,7 +76,8 @@ impl Ended {
         let query = hidden.narrow(query);
         let Some(time) = view.descriptor.settings.event_time()? else { return Ok(query) };
         let Query { filter, sort, limit, after_seq } = query.into_owned();
-        let (filter, sort) = (filter.with_event_time(Some(&time)), sort.with_event_time(&time));
+        let filter = filter.with_event_time(Some(&time));
+        let sort = sort.with_event_time(&time);
         Ok(Cow::Owned(Query { filter, sort, limit, after_seq }))
     }
 

@@ -226,7 +226,8 @@ impl Feed {
     /// Reopens a folder that was opened read-only, and continues in the same logs.
     fn renew(&mut self) -> Result<()> {
         let newer = self.database.open_again()?;
-        let (before, now) = (self.source.shard.snapshot(), newer.shard.snapshot());
+        let before = self.source.shard.snapshot();
+        let now = newer.shard.snapshot();
         self.positions.keys().try_for_each(|id| check_same_log(&before, &now, *id))?;
         self.source = newer;
         Ok(())

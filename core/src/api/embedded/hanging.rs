@@ -28,7 +28,8 @@ struct Site {
 
 impl Site {
     fn new(collection: &CollectionOptions) -> Site {
-        let (clock, stores) = (SimClock::new(1_700_000_000_000_000), MemoryStores::default());
+        let clock = SimClock::new(1_700_000_000_000_000);
+        let stores = MemoryStores::default();
         let host = Host::simulated(Arc::new(SimDisk::new()), clock.clone(), 1);
         let tuning = Tuning {
             ledger_segment_bytes: 4 << 10,
@@ -71,7 +72,8 @@ impl Site {
     ) -> T {
         self.stores.hang(true);
         std::thread::scope(|scope| {
-            let (slow, (done, is_done)) = (scope.spawn(slow), mpsc::channel());
+            let slow = scope.spawn(slow);
+            let (done, is_done) = mpsc::channel();
             let hangs = wait::within(wait::TIMEOUT, || self.check_hanging()).is_ok();
             scope.spawn(move || {
                 others();

@@ -113,7 +113,8 @@ impl Engine for Embedded {
     ) -> Result<OperationResults> {
         let begin = || self.begin(options).map(|session| Transaction::of(session, options));
         let Some(id) = request else { return repeatable(|| list.run(begin, None)) };
-        let (shard, asked) = (&self.database.shard, list.to_json());
+        let shard = &self.database.shard;
+        let asked = list.to_json();
         let id = id.of_content(&[b"run", asked.as_bytes()]);
         let again = |answer: &Answer| {
             let commit = named::commit_of(&self.database, answer)?;

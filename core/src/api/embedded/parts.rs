@@ -157,7 +157,8 @@ impl Revisions {
             view.collection.newest(key.as_bytes(), view.end_seq)?.map_or(0, |hit| hit.rank);
         let has_personal_keys = view.collection.has_personal_keys;
         let personal = has_personal_keys.then(|| view.revisions(key.as_bytes())).transpose()?;
-        let (name, key) = (name.to_owned(), key.to_owned());
+        let name = name.to_owned();
+        let key = key.to_owned();
         Ok(Revisions { name, key, view, left: returned + 1..=newest, personal })
     }
 

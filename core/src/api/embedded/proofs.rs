@@ -16,8 +16,10 @@ pub fn export_tlog(
 ) -> Result<TlogExport> {
     database.backups().check_outside(dir)?;
     let note = database.prover().checkpoint(name)?;
-    let (shard, signed) = (&database.shard, &note.signed);
+    let shard = &database.shard;
+    let signed = &note.signed;
     let view = shard.snapshot().by_name(name)?.clone();
-    let (ledger, vfs) = (&view.collection.ledger, &*shard.env.host.vfs);
+    let ledger = &view.collection.ledger;
+    let vfs = &*shard.env.host.vfs;
     export_tlog::export_tlog(ledger, &note.text, signed.size, &signed.root, vfs, dir, progress)
 }

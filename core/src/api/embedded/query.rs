@@ -145,7 +145,9 @@ pub fn page(
     parsed.search.limit = Some(parsed.skip.saturating_add(limit + 1));
     let mut answer = Answer::new(target, view.clone(), query, parsed)?;
     let bytes_max = query.page_bytes_max.unwrap_or(usize::MAX);
-    let (mut records, mut bytes, mut more) = (Vec::new(), 0, false);
+    let mut records = Vec::new();
+    let mut bytes = 0;
+    let mut more = false;
     for record in answer.by_ref() {
         let record: Record = record?;
         let length = record.document.len_bytes();
@@ -161,7 +163,9 @@ pub fn page(
     let next_cursor = match records.last().filter(|_| more) {
         None => None,
         Some(last) => {
-            let (end_seq, last_seq, after) = (view.end_seq, last.seq, Vec::new());
+            let end_seq = view.end_seq;
+            let last_seq = last.seq;
+            let after = Vec::new();
             Some(Cursor { query: hash, end_seq, after, last_seq }.encode()?)
         }
     };
@@ -189,7 +193,8 @@ pub fn explain(target: Target<'_>, query: &FindQuery) -> Result<Explain> {
         plan.insert("column_rows", Value::try_from(columns.rows)?);
     }
     if let Some(archived) = view.collection.ledger.archived()? {
-        let (Traffic { requests, bytes }, mut archive) = (before.since(), Object::new());
+        let Traffic { requests, bytes } = before.since();
+        let mut archive = Object::new();
         archive.insert("place", archived.place);
         archive.insert("size", Value::try_from(archived.end_seq)?);
         archive.insert("requests", Value::try_from(requests)?);

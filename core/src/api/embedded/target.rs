@@ -210,7 +210,8 @@ impl Target<'_> {
         expect: Expect,
         request: Option<Mark>,
     ) -> Result<Record> {
-        let (shard, locks) = (&self.database.shard, &self.database.locks);
+        let shard = &self.database.shard;
+        let locks = &self.database.locks;
         let caller = Caller { actor: self.actor.clone(), request };
         let write =
             || write_one(shard, locks, view, item, expect, caller, suspension::check_wanted);
@@ -316,7 +317,8 @@ impl Target<'_> {
     /// Returns the records of `view` in a range of keys.
     pub fn scan_in(&self, view: &View, range: &KeyRange, limit: Option<u64>) -> Result<Records> {
         view.collection.operations.count(Counted::Scan);
-        let (name, ended) = (self.name.to_owned(), Ended::of(view)?);
+        let name = self.name.to_owned();
+        let ended = Ended::of(view)?;
         let mut leaves = view.scan(range).expecting(limit);
         let records =
             std::iter::from_fn(move || leaves.next_as(|leaf| Record::from_borrowed(&name, leaf)));
@@ -334,7 +336,8 @@ impl Target<'_> {
         let view = self.settled_as_of(Reach::Range(range), as_of)?;
         view.collection.operations.count(Counted::Scan);
         let mut leaves = view.scan(range).expecting(limit);
-        let (ended, mut left) = (Ended::of(&view)?, limit.unwrap_or(u64::MAX));
+        let ended = Ended::of(&view)?;
+        let mut left = limit.unwrap_or(u64::MAX);
         while left > 0 {
             let visited = leaves.next_as(|leaf| {
                 let record = RecordRef::of_leaf(self.name, leaf)?;
@@ -382,7 +385,8 @@ impl Target<'_> {
     /// Returns the header of a block. If the block is sealed but not in the ledger yet, waits for it: after a
     /// crash, the caller may have seen it before.
     pub fn block(&self, id: u64) -> Result<BlockInfo> {
-        let (collection, shard) = (self.view()?.collection, &self.database.shard);
+        let collection = self.view()?.collection;
+        let shard = &self.database.shard;
         let mut header = collection.ledger.header(id)?;
         if header.is_none() && !shard.env.read_only && id < collection.sealed_blocks() {
             let look = || collection.ledger.header(id);
@@ -409,7 +413,8 @@ impl Changes {
     /// Starts at `from_seq`.
     pub fn new(view: &View, from_seq: u64) -> Self {
         let name = view.descriptor.name.clone();
-        let (leaves, view) = (view.leaves(from_seq), view.clone());
+        let leaves = view.leaves(from_seq);
+        let view = view.clone();
         Changes { name, view, leaves, end_seq: u64::MAX, ended: false }
     }
 }

@@ -44,7 +44,8 @@ pub fn begin(
         true => database.check_open()?,
         false => database.check_writable()?,
     }
-    let (shard, locks) = (&database.shard, &database.locks);
+    let shard = &database.shard;
+    let locks = &database.locks;
     let session = Session::begin(shard, locks, options, actor.clone(), owner)?;
     Ok(Box::new(EmbeddedSession {
         database: database.clone(),

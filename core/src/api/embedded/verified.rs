@@ -156,7 +156,8 @@ impl VerifiedScan {
             leaves.push(leaf);
         }
         let hashes = hash_leaves(self.view.collection.id.0, &leaves)?;
-        let (size, root) = (self.checkpoint.size, &self.checkpoint.root);
+        let size = self.checkpoint.size;
+        let root = &self.checkpoint.root;
         let tiles = self.view.collection.ledger.tiles();
         let range = proof::range_proof(&tiles.path(), self.next, self.next + count, size)?;
         proof::verify_range(self.next, &hashes, size, &range, root)?;
@@ -173,7 +174,8 @@ impl VerifiedScan {
         if missing.is_empty() {
             return Ok(());
         }
-        let (collection, descriptor) = (self.view.collection.clone(), self.view.descriptor.clone());
+        let collection = self.view.collection.clone();
+        let descriptor = self.view.descriptor.clone();
         for leaf in &collection.erasures_for_table().leaves {
             if missing.meets(leaf.first, leaf.last + 1) && self.proven.insert(leaf.seq) {
                 let named = collection.erasure_at(leaf.seq)?.positions;

@@ -175,7 +175,8 @@ fn expected_revision(view: &View, key: &str, expected: &Expected) -> Result<Opti
         // The key still exists when the put is executed, unless it is personal and erased at this moment.
         Expected::Present => return Ok(None),
         Expected::NoneOf(known) => {
-            let (newest, excluded) = (newest()?, in_this_log(known));
+            let newest = newest()?;
+            let excluded = in_this_log(known);
             if excluded.contains(&newest) {
                 let detail = format!("key {key:?} is at revision {newest}, which the put excludes");
                 return refuse(detail);

@@ -97,8 +97,9 @@ macro_rules! check {
 
 impl Engine for Guarded {
     fn perform(&self, execution: &dyn Execution) -> Result<()> {
-        let (facts, collection, object) =
-            (execution.facts(), execution.collection(), execution.object());
+        let facts = execution.facts();
+        let collection = execution.collection();
+        let object = execution.object();
         self.guard.check_key(facts.name, facts.needs, collection, object)?;
         execution.check_limits(&self.database, &self.guard)?;
         let execute = || self.engine.execute(execution, Some(&self.guard));
@@ -114,7 +115,8 @@ impl Engine for Guarded {
 
     fn collections(&self, prefix: &str, last: Option<&str>) -> Result<CollectionInfos> {
         self.guard.check("collections", needs!(Database, "collections"), None)?;
-        let (infos, guard) = (self.engine.collections(prefix, last)?, self.guard.clone());
+        let infos = self.engine.collections(prefix, last)?;
+        let guard = self.guard.clone();
         Ok(Box::new(infos.filter_map(move |info| match info {
             Ok(info) if !guard.principal.sees(&info.name) => None,
             info => Some(info.map(|mut info| {
@@ -128,7 +130,8 @@ impl Engine for Guarded {
         self.guard.check("begin", needs!(Database, "begin"), None)?;
         let is_read_only = options.read_only;
         let session = self.engine.begin(options)?;
-        let (guard, database) = (self.guard.clone(), self.database.clone());
+        let guard = self.guard.clone();
+        let database = self.database.clone();
         Ok(Box::new(GuardedSession::new(session, guard, database, is_read_only)))
     }
 
@@ -139,7 +142,8 @@ impl Engine for Guarded {
         request: Option<&RequestId>,
     ) -> Result<OperationResults> {
         self.guard.check("run", needs!(Database, "run"), None)?;
-        let (mut records, mut bytes) = (0, 0);
+        let mut records = 0;
+        let mut bytes = 0;
         for (operation, name, document) in list.operations() {
             let needs = match operation {
                 "get" => needs!(Transaction, "get"),
@@ -227,8 +231,11 @@ impl Engine for Guarded {
         committed: Committed<'_>,
     ) -> Result<BulkResult> {
         check!(self, "insert_many", name);
-        let (room, batch) = (self.room()?, options.batch.max(1) as u64);
-        let (mut records, mut bytes, mut end) = (0, 0, None);
+        let room = self.room()?;
+        let batch = options.batch.max(1) as u64;
+        let mut records = 0;
+        let mut bytes = 0;
+        let mut end = None;
         let mut allowed = std::iter::from_fn(|| {
             let Incoming::Item(item) = items.next()? else { return Some(Incoming::Pause) };
             let length = item.document.len_bytes() as u64;

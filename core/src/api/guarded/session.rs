@@ -208,7 +208,8 @@ impl Session for GuardedSession {
 
     fn again(&self) -> Result<Box<dyn Session>> {
         let session = self.session.again()?;
-        let (guard, database) = (self.guard.clone(), self.database.clone());
+        let guard = self.guard.clone();
+        let database = self.database.clone();
         Ok(Box::new(GuardedSession::new(session, guard, database, self.is_read_only)))
     }
 

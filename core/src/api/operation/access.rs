@@ -63,7 +63,8 @@ impl Operation for ManageAccess {
         .grpc("ManageAccess");
 
     fn facts(&self) -> Facts {
-        let (name, writes) = (self.act.words().0, self.act.is_change());
+        let name = self.act.words().0;
+        let writes = self.act.is_change();
         Facts { name, writes, can_repeat: !writes, ..Self::FACTS }
     }
 

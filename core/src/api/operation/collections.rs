@@ -139,7 +139,8 @@ impl Operation for CreateCollection {
         }
         // The settings of an existing collection do not change.
         if database.shard.snapshot().by_name(&self.name).is_err() {
-            let (operation, name) = (Self::FACTS.name, &self.name);
+            let operation = Self::FACTS.name;
+            let name = &self.name;
             if days_of(&self.settings, "retain_min_days") > 0 {
                 let why = "retain_min_days forbids erasures, and cannot be lowered";
                 also_needs(guard, operation, Permission::Configure, name, why)?;
@@ -157,7 +158,8 @@ impl Operation for CreateCollection {
     }
 
     fn run(&self, on: &Context<'_>) -> Result<CollectionInfo> {
-        let (name, options) = (&self.name, self.options());
+        let name = &self.name;
+        let options = self.options();
         let view = match self.update {
             true => {
                 validate_name(name)?;
@@ -333,7 +335,8 @@ impl Operation for Configure {
     }
 
     fn check_limits(&self, database: &Database, guard: &Guard) -> Result<()> {
-        let (state, unknown) = (database.shard.snapshot(), Settings::default());
+        let state = database.shard.snapshot();
+        let unknown = Settings::default();
         let view = state.by_name(&self.collection);
         let settings = view.map_or(&unknown, |view| &view.descriptor.settings);
         match settings.is_shortened_by(days_of(&self.changes, "retain_max_days")) {

@@ -92,11 +92,13 @@ impl Operation for ListErased {
     fn run(&self, on: &Context<'_>) -> Result<ErasedPage> {
         // Transactions erase nothing, so the list need not wait for prepared ones.
         let view = on.on(&self.collection).view()?;
-        let (after, until) = (self.after.as_deref(), self.until.as_deref());
+        let after = self.after.as_deref();
+        let until = self.until.as_deref();
         let first_seq = first_after(on.database, &view, LogBound::parse_given(after)?, 0)?;
         let end_seq = first_behind(on.database, &view, LogBound::parse_given(until)?, u64::MAX)?;
         let of_key = self.key.as_ref().map(|key| view.revisions(key.as_bytes())).transpose()?;
-        let (mut page, mut left) = (ErasedPage::default(), PAGE_RECORDS_MAX);
+        let mut page = ErasedPage::default();
+        let mut left = PAGE_RECORDS_MAX;
         let shows_reasons =
             on.guard.is_none_or(|it| it.principal.may(Permission::Prove, &self.collection));
         let erasures = view.collection.erasures.load_full();
@@ -112,8 +114,8 @@ impl Operation for ListErased {
             if left == 0 {
                 return Ok(ErasedPage { next: Some((leaf.seq, from_seq)), ..page });
             }
-            let (erasure, stored) =
-                (view.collection.erasure_at(leaf.seq)?, view.collection.read_leaf(leaf.seq)?);
+            let erasure = view.collection.erasure_at(leaf.seq)?;
+            let stored = view.collection.read_leaf(leaf.seq)?;
             let whole = ErasureInfo {
                 collection: self.collection.clone(),
                 seq: leaf.seq,

@@ -83,7 +83,8 @@ impl Operation for Erase {
 
     fn run(&self, on: &Context<'_>) -> Result<Erased> {
         let revisions = ErasedRevisions::of(self.revision, self.all_revisions);
-        let (reason, in_background) = (self.reason.clone(), self.background);
+        let reason = self.reason.clone();
+        let in_background = self.background;
         let options = EraseOptions { revisions, reason, in_background };
         let keys: Vec<&str> = self.keys.iter().map(String::as_str).collect();
         let caller = Caller { actor: on.actor.clone(), ..Caller::default() };
@@ -129,7 +130,8 @@ impl Operation for SetHold {
 
     fn run(&self, on: &Context<'_>) -> Result<()> {
         let filter = self.filter.as_ref().map(Document::try_to_object).transpose()?;
-        let (name, keys) = (self.name.clone(), self.keys.clone());
+        let name = self.name.clone();
+        let keys = self.keys.clone();
         let hold = Hold { name, keys, filter, ..Hold::default() };
         on.database.eraser().hold(&self.collection, hold, on.actor)
     }
@@ -217,7 +219,9 @@ impl Answer for HoldList {
     fn hide(&mut self, guard: &Guard, collection: Option<&str>) {
         if !collection.is_some_and(|name| guard.may_see_documents(name)) {
             for hold in &mut self.holds {
-                (hold.keys, hold.filter, hold.is_hidden) = (Vec::new(), None, true);
+                hold.keys = Vec::new();
+                hold.filter = None;
+                hold.is_hidden = true;
                 // With filters of its own, the caller could find out the values of records.
                 hold.records = None;
             }

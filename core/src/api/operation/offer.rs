@@ -48,7 +48,8 @@ impl Offer {
 
     /// [`Offer::typed`] for a list of operations.
     pub const fn typed_all<const COUNT: usize>(facts: [Facts; COUNT]) -> [Offer; COUNT] {
-        let (mut offers, mut at) = ([Offer::typed(facts[0]); COUNT], 0);
+        let mut offers = [Offer::typed(facts[0]); COUNT];
+        let mut at = 0;
         while at < COUNT {
             offers[at] = Offer::typed(facts[at]);
             at += 1;
@@ -87,7 +88,8 @@ impl Db {
     /// ```
     #[doc(hidden)]
     pub fn perform_named(&self, path: &str, arguments: &Document) -> Result<String> {
-        let (offer, control) = (find(path)?, Control { stop: stop_flag(), ..Control::default() });
+        let offer = find(path)?;
+        let control = Control { stop: stop_flag(), ..Control::default() };
         if offer.facts.name == collections::CreateCollection::FACTS.name {
             return json_of(&self.declare(arguments.deserialize()?)?);
         }
@@ -140,7 +142,8 @@ const FAMILIES: &[&[Offer]] = &[
 ];
 
 const COUNT: usize = {
-    let (mut count, mut family) = (0, 0);
+    let mut count = 0;
+    let mut family = 0;
     while family < FAMILIES.len() {
         count += FAMILIES[family].len();
         family += 1;
@@ -151,7 +154,8 @@ const COUNT: usize = {
 /// All operations.
 pub const ALL: &[Offer] = &{
     let mut all = [FAMILIES[0][0]; COUNT];
-    let (mut count, mut family) = (0, 0);
+    let mut count = 0;
+    let mut family = 0;
     while family < FAMILIES.len() {
         let mut at = 0;
         while at < FAMILIES[family].len() {

@@ -209,7 +209,8 @@ pub fn prove(
     options: &ProveOptions,
 ) -> Result<Vec<u8>> {
     let ProveOptions { revision, since, block, cose } = options.clone();
-    let (collection, key) = (collection.to_owned(), key.to_owned());
+    let collection = collection.to_owned();
+    let key = key.to_owned();
     let operation = Prove { collection, key, revision, since, block, cose };
     perform(engine, &operation, &Control::default()).map(|proven| proven.receipt.0)
 }
@@ -257,7 +258,8 @@ impl Operation for Consistency {
     }
 
     fn run(&self, on: &Context<'_>) -> Result<ConsistencyPath> {
-        let (from_size, to_size) = (self.from_size, self.to_size);
+        let from_size = self.from_size;
+        let to_size = self.to_size;
         let path = on.database.prover().consistency(&self.collection, from_size, to_size)?;
         Ok(ConsistencyPath {
             from_size,

@@ -89,8 +89,9 @@ mod tests {
 
     #[test]
     fn values_are_read_as_they_are_written() {
-        let (hash, bytes, time) =
-            (Hexadecimal([0xa7; 32]), Base64(vec![1, 2, 255]), Time(1_767_225_600_000_001));
+        let hash = Hexadecimal([0xa7; 32]);
+        let bytes = Base64(vec![1, 2, 255]);
+        let time = Time(1_767_225_600_000_001);
         let text = serde_json::to_string(&(hash, &bytes, time)).unwrap();
         assert!(text.contains(r#""AQL/","2026-01-01T00:00:00.000001Z""#), "{text}");
         let read: (Hexadecimal, Base64, Time) = serde_json::from_str(&text).unwrap();

@@ -73,7 +73,8 @@ impl Operation for AddCosignatures {
             false => VerifierKeys::parse(&self.witnesses)?,
         };
         let keys: Vec<VerifierKey> = keys.witnesses().cloned().collect();
-        let (name, note) = (&self.collection, &self.note);
+        let name = &self.collection;
+        let note = &self.note;
         let stored = on.database.prover().add_cosignatures(name, note, &keys, self.witnesses_min);
         // A wrong note is a mistake in the request. It says nothing about the log.
         let witnesses = stored.map_err(|error| match error.code() {

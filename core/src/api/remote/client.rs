@@ -82,7 +82,8 @@ impl Remote {
 
     pub(super) fn over(transport: Arc<Transport>, random: &dyn Random) -> Remote {
         transport.writes.draw_client(random);
-        let (shared, searched) = (Arc::default(), Arc::default());
+        let shared = Arc::default();
+        let searched = Arc::default();
         let (reads_past, reads_revisions) = Default::default();
         Remote { transport, shared, reads_past, reads_revisions, searched }
     }

@@ -61,9 +61,11 @@ impl Engine for Remote {
         options: TransactionOptions,
         request: Option<&RequestId>,
     ) -> Result<OperationResults> {
-        let (writes, id) = (self.transport.writes.clone(), request.copied());
+        let writes = self.transport.writes.clone();
+        let id = request.copied();
         let done = self.transport.complete(|transport| {
-            let (operations, options) = (list.to_json(), Some(wire::options(&options)));
+            let operations = list.to_json();
+            let options = Some(wire::options(&options));
             async move {
                 let transact = |id| {
                     let request = v1::TransactRequest { operations, options, request: Some(id) };
@@ -128,12 +130,15 @@ impl Engine for Remote {
     }
 
     fn insert(&self, name: &str, item: Keyed, request: Option<&RequestId>) -> Result<Record> {
-        let (shared, id) = (self.shared.clone(), request.copied());
+        let shared = self.shared.clone();
+        let id = request.copied();
         let record = self.transport.complete(|transport| {
-            let (collection, item) = (name.to_owned(), Some(wire::item(&item)));
+            let collection = name.to_owned();
+            let item = Some(wire::item(&item));
             async move {
                 let insert = async |id| {
-                    let (transaction, request) = (None, Some(id));
+                    let transaction = None;
+                    let request = Some(id);
                     let insert = v1::InsertRequest { collection, item, transaction, request };
                     shared.insert(&transport, insert).await
                 };
@@ -153,13 +158,16 @@ impl Engine for Remote {
     ) -> Result<Record> {
         let id = request.copied();
         let record = self.transport.complete(|transport| {
-            let (collection, key, to) =
-                (name.to_owned(), key.to_owned(), transport.leader_of(name));
+            let collection = name.to_owned();
+            let key = key.to_owned();
+            let to = transport.leader_of(name);
             let document = Some(wire::document(&document));
             async move {
                 let put = |id| {
-                    let (collection, key) = (collection.clone(), key.clone());
-                    let (transaction, request) = (None, Some(id));
+                    let collection = collection.clone();
+                    let key = key.clone();
+                    let transaction = None;
+                    let request = Some(id);
                     let put =
                         v1::PutRequest { collection, key, document, expect, transaction, request };
                     transport.call(transport.deadline(), Repeat::Safe, &to, calling!(put, put))
@@ -184,7 +192,8 @@ impl Engine for Remote {
     fn get(&self, name: &str, key: &str, revision: Option<u64>) -> Result<Option<Record>> {
         let shared = self.shared.clone();
         let found = self.transport.complete(|transport| {
-            let (collection, key) = (name.to_owned(), key.to_owned());
+            let collection = name.to_owned();
+            let key = key.to_owned();
             let request = v1::GetRequest { collection, key, revision, ..Default::default() };
             async move { shared.get(&transport, request).await }
         });
@@ -239,7 +248,8 @@ impl Engine for Remote {
     ) -> Result<Page> {
         self.require_options(name, query)?;
         let tally = query.tally.clone();
-        let (query, cursor) = (wire::query(name, query, None)?, cursor.map(str::to_owned));
+        let query = wire::query(name, query, None)?;
+        let cursor = cursor.map(str::to_owned);
         self.transport.complete(|transport| parts::page(transport, (query, tally), limit, cursor))
     }
 

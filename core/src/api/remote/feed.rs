@@ -73,13 +73,15 @@ pub struct Feed {
 
 /// Waits for the next message of `stream`. It must also arrive while no caller waits.
 fn hear(mut stream: Streaming<v1::Events>, stopped: Arc<Notify>, client: &Transport) -> Act<Heard> {
-    let (mut closing, need) = (client.closing(), client.driver.need());
+    let mut closing = client.closing();
+    let need = client.driver.need();
     Box::pin(async move {
         let _need = need;
         let heard = {
             let closed = closing.wait_for(|closed| *closed);
-            let (mut message, mut stopped, mut closed) =
-                (pin!(stream.message()), pin!(stopped.notified()), pin!(closed));
+            let mut message = pin!(stream.message());
+            let mut stopped = pin!(stopped.notified());
+            let mut closed = pin!(closed);
             poll_fn(|cx| {
                 let ends =
                     stopped.as_mut().poll(cx).is_ready() || closed.as_mut().poll(cx).is_ready();
@@ -134,7 +136,8 @@ impl Feed {
         let stopped = Arc::new(Notify::new());
         let wake = stopped.clone();
         let stopper = Stopper::new(move || wake.notify_one());
-        let (hearing, failed) = (None, None);
+        let hearing = None;
+        let failed = None;
         let mut feed =
             Feed { transport, scope, filter, follows, hearing, ready, failed, stopper, stopped };
         feed.connect()?;

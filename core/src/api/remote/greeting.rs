@@ -31,10 +31,14 @@ pub fn greet(
     needs_leader: bool,
     starts_within: Duration,
 ) -> Result<()> {
-    let (count, begun, deadline) = (transport.addresses(), transport.now(), transport.deadline());
-    let (mut reason, mut hopeless) = (None, 0);
+    let count = transport.addresses();
+    let begun = transport.now();
+    let deadline = transport.deadline();
+    let mut reason = None;
+    let mut hopeless = 0;
     for greeting in 1.. {
-        let (at, now) = (transport.at(), transport.now());
+        let at = transport.at();
+        let now = transport.now();
         let until = if count > 1 { deadline.min(now + ANSWERED_WITHIN) } else { deadline };
         let Some(greeted) = ask(transport, until) else {
             if until == deadline {
@@ -44,7 +48,8 @@ pub fn greet(
             continue;
         };
         let Err(status) = greeted else { return Ok(()) };
-        let (error, is_answer) = (error_of(&status), is_of_server(&status));
+        let error = error_of(&status);
+        let is_answer = is_of_server(&status);
         if !is_passing(&error) {
             return Err(error);
         }

@@ -121,7 +121,8 @@ struct Messages<'a> {
 impl Messages<'_> {
     fn next(&mut self) -> Option<v1::InsertManyRequest> {
         let mut items = Vec::new();
-        let (mut bytes, mut pause) = (0, false);
+        let mut bytes = 0;
+        let mut pause = false;
         while !pause && items.len() < MESSAGE_ITEMS_MAX && bytes < MESSAGE_ITEM_BYTES {
             match self.items.next() {
                 Some(Incoming::Item(item)) => {

@@ -96,7 +96,8 @@ impl Writes {
         *last += 1;
         open.insert(*last, is_cancelled);
         puts.extend(key.map(|key| ((key, lane), *last)));
-        let (writes, keeps_lane) = (self.clone(), taken.is_some());
+        let writes = self.clone();
+        let keeps_lane = taken.is_some();
         Sent { writes, client: *client, lane, number: *last, key, keeps_lane }
     }
 
@@ -127,7 +128,9 @@ impl Writes {
     /// The value of the header [`GIVEN_UP`], or `None` if no write was given up. It includes all that earlier values have named.
     pub fn header(&self) -> Option<String> {
         let mut state = self.0.lock();
-        let (mut bounds, mut start, mut joined) = (Vec::new(), 0, Vec::new());
+        let mut bounds = Vec::new();
+        let mut start = 0;
+        let mut joined = Vec::new();
         for (number, is_given_up) in &state.open {
             match (is_given_up.load(Ordering::Acquire), &mut bounds[..]) {
                 (false, _) => start = number + 1,
@@ -216,9 +219,11 @@ mod tests {
     fn concurrent_writes_use_different_lanes() {
         let writes = Arc::<Writes>::default();
         writes.draw_client(&*Host::real().random);
-        let (outer, inner) = (writes.begin(Arc::default()), writes.begin(Arc::default()));
+        let outer = writes.begin(Arc::default());
+        let inner = writes.begin(Arc::default());
         assert_ne!(outer.lane, inner.lane);
-        let (first, second) = (request(&writes, Ok(())), request(&writes, Ok(())));
+        let first = request(&writes, Ok(()));
+        let second = request(&writes, Ok(()));
         assert_eq!(client_of(first.lane[..].try_into().unwrap()), outer.client);
         assert_eq!((first.lane, first.number + 1), (second.lane, second.number));
     }
@@ -249,7 +254,8 @@ mod tests {
 
         let is_cancelled = Arc::<AtomicBool>::default();
         let begin = |flag| writes.begin_for(Some(1), flag);
-        let (earlier, concurrent) = (begin(is_cancelled.clone()), begin(Arc::default()));
+        let earlier = begin(is_cancelled.clone());
+        let concurrent = begin(Arc::default());
         assert_ne!(earlier.lane, concurrent.lane);
         is_cancelled.store(true, Ordering::Release);
         let later = begin(Arc::default());
@@ -264,12 +270,15 @@ mod tests {
 
     #[test]
     fn only_a_write_in_progress_divides_the_ranges() {
-        let (writes, is_cancelled) = (Arc::<Writes>::default(), Arc::<AtomicBool>::default());
+        let writes = Arc::<Writes>::default();
+        let is_cancelled = Arc::<AtomicBool>::default();
         let begin = || writes.begin(Arc::default());
         begin().end();
         assert_eq!(writes.header(), None);
         (0..10_000).for_each(|_| drop(begin()));
-        let (awaited, cancelled, last) = (begin(), writes.begin(is_cancelled.clone()), begin());
+        let awaited = begin();
+        let cancelled = writes.begin(is_cancelled.clone());
+        let last = begin();
         assert_eq!(bounds(&writes), [0, awaited.number]);
 
         is_cancelled.store(true, Ordering::Release);

@@ -89,7 +89,8 @@ async fn get_all(asking: &Asking, name: &str, keys: &[String]) -> Result<Vec<Opt
         }
         cursor = part.next_cursor.or(cursor);
         if count == 0 || found.len() > keys.len() || cursor.is_none() {
-            let (found, keys) = (found.len(), keys.len());
+            let found = found.len();
+            let keys = keys.len();
             let detail = format!("the server returned {found} results for {keys} keys");
             return Err(Error::new(Code::Internal, detail));
         }
@@ -110,9 +111,11 @@ pub async fn history(transport: Arc<Transport>, name: String, key: String) -> Re
 }
 
 async fn all_revisions(asking: &Asking, name: &str, key: &str) -> Result<Vec<Record>> {
-    let (mut records, mut cursor) = (Vec::new(), None);
+    let mut records = Vec::new();
+    let mut cursor = None;
     loop {
-        let (collection, key) = (name.to_owned(), key.to_owned());
+        let collection = name.to_owned();
+        let key = key.to_owned();
         let request = v1::HistoryRequest { collection, key, in_parts: true, cursor };
         let part = asking.read(name, calling!(history, request)).await?;
         for record in part.records {
@@ -134,7 +137,8 @@ pub async fn page(
     mut cursor: Option<String>,
 ) -> Result<Page> {
     let asking = Asking::new(transport);
-    let (mut records, mut bytes) = (Vec::new(), 0);
+    let mut records = Vec::new();
+    let mut bytes = 0;
     loop {
         let limit_left = limit - records.len() as u64;
         let request = v1::FindPageRequest { query: Some(query.clone()), limit: limit_left, cursor };
@@ -157,7 +161,8 @@ pub async fn page(
 
 /// Describes the collections whose names begin with `prefix`, ordered by name.
 pub async fn collections(transport: Arc<Transport>, prefix: String) -> Result<Vec<CollectionInfo>> {
-    let (mut infos, mut cursor) = (Vec::new(), None);
+    let mut infos = Vec::new();
+    let mut cursor = None;
     loop {
         let request = v1::ListCollectionsRequest { prefix: prefix.clone(), in_parts: true, cursor };
         let deadline = Instant::now() + transport.timeout();
@@ -252,7 +257,8 @@ mod tests {
     #[test]
     fn a_list_whose_log_is_replaced_is_read_from_its_beginning() {
         // The transport is never used, so it opens no connection.
-        let (timeout, security) = (Duration::from_secs(60), Security::default());
+        let timeout = Duration::from_secs(60);
+        let security = Security::default();
         let transport = Transport::new("http://127.0.0.1:1", timeout, None, &security).unwrap();
         let transport = Arc::new(transport);
         let refused: Result<()> = Err(Error::new(Code::PreconditionFailed, "no"));

@@ -78,7 +78,8 @@ fn follow(
     execution: &dyn Execution,
     parts: Streaming<v1::PerformResponse>,
 ) -> Result<String> {
-    let (control, mut json) = (execution.control(), String::new());
+    let control = execution.control();
+    let mut json = String::new();
     let parts = Arc::new(Mutex::new(parts));
     loop {
         let next = parts.clone();

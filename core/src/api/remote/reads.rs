@@ -186,7 +186,8 @@ mod tests {
 
     #[test]
     fn nodes_take_turns_and_failed_ones_are_left_out() {
-        let (spread, now) = (Spread::new("http://a,http://b,http://c"), Instant::now());
+        let spread = Spread::new("http://a,http://b,http://c");
+        let now = Instant::now();
         assert_eq!([0; 4].map(|_| spread.next(now)), [0, 1, 2, 0]);
         spread.avoid(1, now);
         assert_eq!([0; 3].map(|_| spread.next(now)), [2, 2, 0]);

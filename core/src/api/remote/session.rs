@@ -200,10 +200,12 @@ impl RemoteSession {
     where
         F: Future<Output = Result<Response<v1::Record>, Status>> + Send + 'static,
     {
-        let (deadline, to) = (self.transport.deadline(), Destination::CURRENT);
+        let deadline = self.transport.deadline();
+        let to = Destination::CURRENT;
         let record = self.transport.complete(|transport| {
             // In this order, a write that is cancelled meanwhile is either not sent, or noticed by the next call.
-            let (sent, checked) = (self.writes.begin(suspension::stop_flag()), self.check_usable());
+            let sent = self.writes.begin(suspension::stop_flag());
+            let checked = self.check_usable();
             async move {
                 checked?;
                 let record = transport.call(deadline, Repeat::Never, &to, ask).await;

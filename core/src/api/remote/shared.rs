@@ -394,7 +394,8 @@ mod tests {
 
     /// The transport is never used, so it opens no connection.
     fn counting() -> (Arc<Transport>, Counting) {
-        let (timeout, security) = (Duration::from_secs(60), Security::default());
+        let timeout = Duration::from_secs(60);
+        let security = Security::default();
         let transport = Transport::new("http://127.0.0.1:1", timeout, None, &security);
         (Arc::new(transport.unwrap()), Shared::by(count_all))
     }
@@ -402,7 +403,8 @@ mod tests {
     fn ask(counting: &(Arc<Transport>, Counting), count: u64) -> usize {
         let (transport, shared) = counting;
         let request = v1::CountResponse { count, left_out: Vec::new() };
-        let (shared, own) = (shared.clone(), transport.clone());
+        let shared = shared.clone();
+        let own = transport.clone();
         let asked = async move { shared.ask(&own, &request, own.deadline()).await };
         transport.wait(asked).unwrap().unwrap()
     }

@@ -106,7 +106,8 @@ pub fn error_of(status: &Status) -> Error {
     };
     let errors = info.metadata.get(ERRORS).map(|text| serde_json::from_str::<Vec<Violation>>(text));
     let errors = errors.and_then(Result::ok).unwrap_or_default();
-    let (detail, number) = (status.message(), |key: &str| info.metadata.get(key)?.parse().ok());
+    let detail = status.message();
+    let number = |key: &str| info.metadata.get(key)?.parse().ok();
     let (reason, stop) = match info.metadata.get(REASON) {
         Some(word) => {
             let stop = number(INSERTED).map(|inserted| BulkStop { item: number(ITEM), inserted });

@@ -152,7 +152,8 @@ impl Transport {
             Connections::new(url.trim(), timeout, has_others, security, identity.clone())
         };
         let connections = urls.split(',').map(connect).collect::<Result<Vec<_>>>()?;
-        let (spread, credentials) = (Spread::new(urls), security.credentials());
+        let spread = Spread::new(urls);
+        let credentials = security.credentials();
         Transport::over(connections, identity, spread, timeout, reads, credentials, None)
     }
 
@@ -160,7 +161,8 @@ impl Transport {
     pub fn dialing(server: Arc<dyn Dial>, timeout: Duration) -> Result<Transport> {
         let identity = Arc::new(Identity::new(false, None));
         let connections = vec![Connections::dialing(&server, identity.clone())];
-        let (spread, credentials) = (Spread::new(""), Credentials::default());
+        let spread = Spread::new("");
+        let credentials = Credentials::default();
         Transport::over(connections, identity, spread, timeout, None, credentials, Some(server))
     }
 
@@ -178,7 +180,8 @@ impl Transport {
         };
         let mark = reads.map(|reads| spread.mark(reads)).transpose()?;
         let readers = mark.map(|mark| clients_with(credentials.clone().reading(mark)));
-        let (writes, clients) = (credentials.writes.clone(), clients_with(credentials));
+        let writes = credentials.writes.clone();
+        let clients = clients_with(credentials);
         Ok(Transport {
             driver: Driver::start()?,
             connections,

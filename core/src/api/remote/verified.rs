@@ -32,7 +32,9 @@ use crate::proof::{
 /// Returns the newest revision of a key that the server has, after verifying that it is in the log.
 pub fn get(remote: &Remote, name: &str, key: &str, trust: &Trust) -> Result<Record> {
     let sent = remote.transport.complete(|transport| {
-        let (shared, collection, key) = (remote.shared.clone(), name.to_owned(), key.to_owned());
+        let shared = remote.shared.clone();
+        let collection = name.to_owned();
+        let key = key.to_owned();
         let request = v1::ProveRequest { collection, key, ..Default::default() };
         async move { shared.prove(&transport, request).await }
     })?;
@@ -218,7 +220,8 @@ fn request(
     end_seq: u64,
 ) -> Result<(Option<v1::ProvenLeaves>, Streaming<v1::ProvenLeaves>)> {
     let request = v1::ProveRangeRequest { collection: name.to_owned(), first_seq, end_seq };
-    let (to, prove) = (remote.transport.leader_of(name), calling!(prove_range, request));
+    let to = remote.transport.leader_of(name);
+    let prove = calling!(prove_range, request);
     let mut stream = remote.transport.ask(remote.transport.deadline(), Repeat::Safe, to, prove)?;
     let (first, stream) = remote.transport.wait(async move { (stream.message().await, stream) });
     Ok((first.map_err(|status| error_of(&status))?, stream))
@@ -355,11 +358,13 @@ impl Scan {
             }
             // The next call continues the search for this message.
             drop(leaves);
-            (self.next_seq, self.message) = (message.first_seq, Some(message));
+            self.next_seq = message.first_seq;
+            self.message = Some(message);
             Ok(Vec::new())
         });
         if run.is_err() {
-            (self.stream, self.is_paused) = (None, false);
+            self.stream = None;
+            self.is_paused = false;
         }
         Some(run)
     }

@@ -28,7 +28,8 @@ impl AgainstReport {
         own: &Checkpoint,
         keys: &VerifierKeys,
     ) -> Result<AgainstReport> {
-        let (given_log, own_log) = (LogName::of(&given.origin), LogName::of(&own.origin));
+        let given_log = LogName::of(&given.origin);
+        let own_log = LogName::of(&own.origin);
         let found = format!("the checkpoint is of {given_log}, but the log is {own_log}");
         if given_log.name != own_log.name {
             return Err(Error::invalid(format!("{found}; use a checkpoint of this collection")));
@@ -42,7 +43,8 @@ impl AgainstReport {
             let detail = format!("{found}, which is older: the database was rolled back");
             return Err(Error::new(Code::IntegrityViolation, detail));
         }
-        let (origin, size) = (own.origin.clone(), given.size);
+        let origin = own.origin.clone();
+        let size = given.size;
         Ok(AgainstReport { origin, size, log_size: own.size.max(size) })
     }
 }

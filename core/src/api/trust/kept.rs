@@ -10,7 +10,8 @@ impl Trust {
     /// Holds the largest checkpoint of each log. The others wait until a checkpoint of their log is shown, because only then can a
     /// consistency proof be requested.
     pub(super) fn hold_kept(&self) -> Result<()> {
-        let (mut memory, mut waiting) = (self.memory.write(), Vec::new());
+        let mut memory = self.memory.write();
+        let mut waiting = Vec::new();
         for kept in self.keys.checkpoints() {
             let origin = &kept.checkpoint.origin;
             let verified = VerifiedCheckpoint::verify(&kept.note, &self.keys);

@@ -132,7 +132,8 @@ fn check_header(lines: &mut Lines<'_, '_>) -> Result<()> {
 }
 
 fn take_note<'a>(lines: &mut Lines<'a, '_>, count: u64) -> Result<Stored<'a>> {
-    let (start, line) = (lines.at, lines.number + 1);
+    let start = lines.at;
+    let line = lines.number + 1;
     let origin = match count {
         0 => return Err(lines.corrupt("a checkpoint must have at least one line")),
         _ => lines.next("a checkpoint")?,

@@ -184,7 +184,8 @@ pub fn store(
     witnesses_min: usize,
 ) -> Result<usize> {
     let lines: Vec<String> = witnesses.iter().map(ToString::to_string).collect();
-    let (name, note) = (collection.name().to_owned(), note.to_owned());
+    let name = collection.name().to_owned();
+    let note = note.to_owned();
     let witnesses = lines.join("\n");
     let operation = AddCosignatures { collection: name, note, witnesses, witnesses_min };
     collection.perform(&operation).map(|added| added.witnesses)
@@ -240,7 +241,8 @@ impl Exchange {
             old_size if old_size == size => Vec::new(),
             old_size => self.collection.consistency(old_size, size)?.path,
         };
-        let (old_size, note) = (self.old_size, self.note.clone());
+        let old_size = self.old_size;
+        let note = self.note.clone();
         Ok(AddCheckpoint { old_size, path, note }.to_string())
     }
 
@@ -294,7 +296,8 @@ impl Exchange {
 
     /// Checks the size of the last checkpoint that the witness has cosigned. The log may have fewer leaves now.
     fn checked_size(&self, size: u64) -> Result<u64> {
-        let (own, name) = (self.checkpoint.size, self.witness.name());
+        let own = self.checkpoint.size;
+        let name = self.witness.name();
         if size <= own {
             return Ok(size);
         }

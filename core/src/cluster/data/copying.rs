@@ -116,7 +116,8 @@ pub(super) fn send_file(
     let path = dir.join(name);
     let file = vfs.open(&path, Access::Read).during("read", &path)?;
     // The receiver does not need what is added later.
-    let (size, mut offset) = (file.size().during("read", &path)?, 0);
+    let size = file.size().during("read", &path)?;
+    let mut offset = 0;
     loop {
         let mut bytes = vec![0; (size - offset).min(PIECE_BYTES as u64) as usize];
         let count = file.read_at(&mut bytes, offset).during("read", &path)?;

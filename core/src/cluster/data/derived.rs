@@ -67,7 +67,8 @@ impl DerivedSnapshot {
     fn of(collection: &Arc<OpenCollection>) -> DerivedSnapshot {
         // Manifest and tables change together under this lock.
         let work = collection.table_work.lock();
-        let (mut manifest, indexes) = (work.manifest.clone(), collection.indexes.load_full());
+        let mut manifest = work.manifest.clone();
+        let indexes = collection.indexes.load_full();
         manifest.indexes.retain(|stored| indexes.iter().any(|index| index.id == stored.id));
         let sets = indexes.iter().map(|index| &index.tables).chain([&collection.tables]);
         let tables =
@@ -85,7 +86,8 @@ impl DerivedSnapshot {
         env: &Environment,
         give: &mut dyn FnMut(CopyPiece) -> Result<()>,
     ) -> Result<()> {
-        let (vfs, folder) = (&*env.host.vfs, Path::new("collections").join(self.id().folder()));
+        let vfs = &*env.host.vfs;
+        let folder = Path::new("collections").join(self.id().folder());
         for table in &self.tables {
             let path = table.path();
             send_file(vfs, &env.dir, path.strip_prefix(&env.dir).unwrap_or(&path), give)?;

@@ -122,7 +122,8 @@ impl ReceivingFolder {
         let lacks_data = missing.map_or(before.1.is_light, |it| log.refusal(it).is_none());
         log.close()?;
         Ok(lacks_data.then(|| {
-            let (options, dir) = (options.clone(), dir.to_owned());
+            let options = options.clone();
+            let dir = dir.to_owned();
             ReceivingFolder { options, dir, before, _lock: lock }
         }))
     }
@@ -139,7 +140,8 @@ impl ReceivingFolder {
 
     /// Deletes the data in the folder and begins to receive a copy.
     pub fn begin(&self) -> Result<IncomingCopy<'_>> {
-        let (vfs, dir) = (&*self.options.host.vfs, &self.dir);
+        let vfs = &*self.options.host.vfs;
+        let dir = &self.dir;
         mark(vfs, dir, &self.before)?;
         make_folders(vfs, dir, &FOLDERS)?;
         remove_restart_point(vfs, dir)?;

@@ -45,7 +45,8 @@ pub fn answer<C: GroupTypes>(
         return None;
     }
     let (own, ..) = log.newest();
-    let (own, leader) = (own?, request.vote.leader_id);
+    let own = own?;
+    let leader = request.vote.leader_id;
     match own.leader_id == leader {
         true => Some(Ok(None)),
         false if own.leader_id.term > leader.term => Some(Err(AppendError::HigherVote(own))),

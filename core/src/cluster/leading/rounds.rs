@@ -196,7 +196,8 @@ where
     ) -> Result<(u64, Option<Lease>)> {
         let (permit, applied) = self.confirmed(support).await?;
         let grant = || {
-            let (leases, group) = (self.leases.as_ref()?, self.electorate(permit, applied)?);
+            let leases = self.leases.as_ref()?;
+            let group = self.electorate(permit, applied)?;
             leases.grant(support.map_or(group.leader, |it| it.node), length, &group)
         };
         Ok((applied, grant()))

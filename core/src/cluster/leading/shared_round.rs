@@ -141,7 +141,8 @@ mod tests {
     #[test]
     fn callers_share_a_round_that_begins_after_their_call() {
         run(async {
-            let (round, asked) = (SharedRound::default(), Cell::new(0));
+            let round = SharedRound::default();
+            let asked = Cell::new(0);
             let ask = || async {
                 asked.set(asked.get() + 1);
                 let number = asked.get();

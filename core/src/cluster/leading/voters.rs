@@ -179,7 +179,8 @@ where
 
     /// Sends the question of this round to a voter after a `pause`.
     fn send(&mut self, voter: NodeId, mut line: N::Network, leader: Vote, pause: Duration) {
-        let (round, option) = (self.round, RPCOption::new(self.within));
+        let round = self.round;
+        let option = RPCOption::new(self.within);
         self.asked.insert(voter);
         self.answers.push(Box::pin(async move {
             if !pause.is_zero() {

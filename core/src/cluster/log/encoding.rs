@@ -160,7 +160,8 @@ fn decode_membership(reader: &mut Reader<'_>) -> Result<Membership, Malformed> {
     let mut nodes = BTreeMap::new();
     for _ in 0..reader.len(RAFT_MEMBERS_MAX)? {
         let id = reader.get()?;
-        let (peer, client) = (reader.text()?, reader.text()?);
+        let peer = reader.text()?;
+        let client = reader.text()?;
         let member = Member::new(peer, client).map_err(|error| corrupt(error.detail()))?;
         ids.push(id);
         nodes.insert(id, member);
@@ -199,7 +200,8 @@ impl HardState {
             | flag(self.committed.is_some(), FLAG_COMMITTED)
             | flag(self.purged.is_some(), FLAG_PURGED);
         let parts = |id: Option<LogId>| id.map_or((0, 0), |id| (id.leader_id.term, id.index));
-        let (committed, purged) = (parts(self.committed), parts(self.purged));
+        let committed = parts(self.committed);
+        let purged = parts(self.purged);
         let words = [
             oldest_generation,
             vote.leader_id.term,

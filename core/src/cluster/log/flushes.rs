@@ -47,7 +47,8 @@ impl Flushes {
         report: Report,
     ) {
         self.waiting.lock().push((batch, report));
-        let (flushes, shared) = (self.clone(), shared.clone());
+        let flushes = self.clone();
+        let shared = shared.clone();
         (self.syncing)(bytes, Box::new(move || flushes.run(&shared)));
     }
 

@@ -22,7 +22,9 @@ pub(in crate::cluster) struct Group {
 
 impl Group {
     pub fn new(number: u32, state: GroupState) -> Arc<Self> {
-        let (state, failure, taken) = (Mutex::new(state), Mutex::new(None), AtomicBool::new(false));
+        let state = Mutex::new(state);
+        let failure = Mutex::new(None);
+        let taken = AtomicBool::new(false);
         Arc::new(Group { number, state, failure, taken })
     }
 

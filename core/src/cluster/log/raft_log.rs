@@ -212,7 +212,8 @@ fn replay(options: &RaftLogOptions, frames: &FrameReader) -> Result<(GroupState,
             )),
         };
         let oldest = replayed.map_err(|(code, what)| {
-            let (start, path) = (frame.start(), frames.segment_path(frame.start().generation));
+            let start = frame.start();
+            let path = frames.segment_path(frame.start().generation);
             match code {
                 Code::Corrupt => Error::corrupt(&path, start.offset, what),
                 _ => Error::new(
@@ -232,7 +233,8 @@ fn replay(options: &RaftLogOptions, frames: &FrameReader) -> Result<(GroupState,
         }
         Ok(())
     };
-    let (vfs, dir) = (&options.vfs, &options.dir);
+    let vfs = &options.vfs;
+    let dir = &options.dir;
     let recovered = log::replay(vfs, dir, options.database_id, options.known_end, 0, &mut take)?;
     let lost = |what: String| Error::corrupt(&options.dir, 0, what);
     if recovered.oldest_generation > oldest_needed {

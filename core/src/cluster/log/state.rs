@@ -30,7 +30,8 @@ pub(in crate::cluster) struct GroupState {
 impl GroupState {
     /// The state of an empty log. The newest entries stay in memory, up to `cache_bytes`.
     pub fn new(cache_bytes: usize) -> Self {
-        let (hard, index) = (HardState::default(), EntryIndex::default());
+        let hard = HardState::default();
+        let index = EntryIndex::default();
         GroupState { hard, index, tail: Tail::new(cache_bytes), unneeded: 0, last_members: 0 }
     }
 

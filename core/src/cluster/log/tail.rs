@@ -113,7 +113,8 @@ mod tests {
         for (entry_kib, kept) in [(32, 64), (512, 16), (4096, 4)] {
             let mut entry = ENTRY_HEAD.to_vec();
             entry.resize((entry_kib << 10) - ENTRY_BYTES, 0);
-            let (command, mut tail) = (Command::new(entry.into()).unwrap(), Tail::new(16 << 20));
+            let command = Command::new(entry.into()).unwrap();
+            let mut tail = Tail::new(16 << 20);
             for index in 0..100 {
                 let log_id = LogId::new_term_index(1, index);
                 tail.push(Entry { log_id, payload: Payload::Normal(command.clone()) });

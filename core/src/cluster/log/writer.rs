@@ -49,7 +49,9 @@ fn closed() -> Error {
 
 impl RaftLogWriter {
     pub fn new(log: LogWriter, group: Arc<Group>) -> Self {
-        let (pending, pending_bytes, written_bytes) = (Vec::new(), 0, 0);
+        let pending = Vec::new();
+        let pending_bytes = 0;
+        let written_bytes = 0;
         RaftLogWriter { log: Some(log), pending, pending_bytes, written_bytes, batch: 1, group }
     }
 
@@ -105,7 +107,9 @@ impl RaftLogWriter {
     ) -> Result<()> {
         let frame_bytes = self.log()?.frame_bytes(0, payload.len());
         self.make_room(frame_bytes)?;
-        let (shard, term, index) = (self.group.number, id.leader_id.term, id.index);
+        let shard = self.group.number;
+        let term = id.leader_id.term;
+        let index = id.index;
         let meta =
             FrameMeta { shard, kind, term, index, request_id: &[], txn: [0; 16], apply_version: 1 };
         self.log()?.append(&meta, payload)?;

@@ -53,7 +53,8 @@ impl OfflineReplica {
         read: impl FnOnce(&OfflineReplica) -> Result<T>,
     ) -> Result<T> {
         let database = Database::open(dir, &options.clone().create(false).as_member())?;
-        let (shard, log) = (database.shard.clone(), founding::open_log(&database)?);
+        let shard = database.shard.clone();
+        let log = founding::open_log(&database)?;
         let writer = Arc::new(SoleVoter { shard: Arc::downgrade(&shard), log: log.clone() });
         let alone = OfflineReplica { database, writer };
         let found = alone.begin().and_then(|()| read(&alone));
@@ -63,7 +64,8 @@ impl OfflineReplica {
     }
 
     fn begin(&self) -> Result<()> {
-        let (shard, store) = (&self.database.shard, self.writer.log.store()?);
+        let shard = &self.database.shard;
+        let store = self.writer.log.store()?;
         shard.join(self.writer.clone())?;
         let applied = last_applied(shard)?;
         // A leader can apply entries before its own disk has them.
@@ -102,7 +104,8 @@ fn last_applied(shard: &Shard) -> Result<LogId> {
 }
 
 fn apply(shard: &Shard, entry: Entry) -> Result<()> {
-    let (at, expected) = (position(entry.log_id), shard.current().applied + 1);
+    let at = position(entry.log_id);
+    let expected = shard.current().applied + 1;
     if at.index != expected {
         let detail = format!("gap in the log: expected entry {expected}, found {}", at.index);
         return Err(Error::new(Code::Corrupt, detail));

@@ -88,7 +88,8 @@ mod tests {
 
     #[test]
     fn the_reason_stays_until_it_is_removed() {
-        let (disk, dir) = (SimDisk::new(), Path::new("/db"));
+        let disk = SimDisk::new();
+        let dir = Path::new("/db");
         disk.create_dir(dir).unwrap();
         assert_eq!(Ended::load(&disk, dir).unwrap(), None);
         for ended in Ended::ALL {

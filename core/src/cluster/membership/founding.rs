@@ -141,7 +141,8 @@ fn log_options(database: &Database) -> RaftLogOptions {
     let cache_bytes = options.cache_bytes.min(env.tuning.memory_bytes as usize / CACHE_PART);
     // A node can have many groups.
     let cache_bytes = if env.root_id == env.database_id { cache_bytes } else { cache_bytes / 4 };
-    let (group, env) = (env.group, Some(env.clone()));
+    let group = env.group;
+    let env = Some(env.clone());
     RaftLogOptions { group, segment_bytes, cache_bytes, env, ..options }
 }
 
@@ -217,7 +218,8 @@ fn copy_file(vfs: &dyn Vfs, from: &Path, to: &Path) -> std::io::Result<()> {
     let source = vfs.open(from, Access::Read)?;
     let is_private = vfs.is_private(from)?.unwrap_or(false);
     let target = vfs.create(to, is_private)?;
-    let (mut bytes, mut offset) = (vec![0; COPIED_AT_ONCE], 0);
+    let mut bytes = vec![0; COPIED_AT_ONCE];
+    let mut offset = 0;
     loop {
         let count = source.read_at(&mut bytes, offset)?;
         if count == 0 {

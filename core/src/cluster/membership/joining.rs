@@ -81,7 +81,8 @@ pub async fn join(
         new.role = Role::Light;
     }
     let known: BTreeSet<NodeId> = present.into_keys().collect();
-    let (recording, member) = (database.clone(), new.member.clone());
+    let recording = database.clone();
+    let member = new.member.clone();
     let recorded = tokio::task::spawn_blocking(move || assign_number(&recording, &known, &new));
     let number = recorded.await.map_err(group_error)??;
     if !replaced.is_empty() {

@@ -53,7 +53,8 @@ pub fn own(database: &Database) -> Result<(Identity, Member)> {
     let single = || Error::invalid("the database belongs to no cluster");
     let (_, member) = database.shard.applied_member().ok_or_else(single)?;
     let membership = membership_of(&member.members.bytes)?;
-    let (node, dir) = (member.identity.node, &database.shard.env.dir);
+    let node = member.identity.node;
+    let dir = &database.shard.env.dir;
     let own = membership.get_node(&node).cloned();
     let own = own.ok_or_else(|| Ended::Removed.error(node, dir))?;
     Ok((member.identity, own))
@@ -403,7 +404,8 @@ fn problems(
         |node: &&wire::NodeStatus| node.silent_ms.is_some() || !joining.contains(&node.node);
     let missing: Vec<&wire::NodeStatus> = nodes.iter().filter(silent).filter(is_due).collect();
     for node in &missing {
-        let (number, address) = (node.node, &node.client_address);
+        let number = node.node;
+        let address = &node.client_address;
         problems.push(match node.role == "learner" {
             _ if is_cut_off => format!("node {number} ({address}) does not respond"),
             // Its first copy may have been interrupted. Then `serve --join` replaces it.

@@ -141,7 +141,8 @@ pub(in crate::cluster) fn of_members(
     members: &Membership,
     database: &Database,
 ) -> Result<BTreeMap<NodeId, NodeRecord>> {
-    let (mut stored, voters) = (stored(database)?, members.voter_ids().collect::<BTreeSet<_>>());
+    let mut stored = stored(database)?;
+    let voters = members.voter_ids().collect::<BTreeSet<_>>();
     let mut record_of = |number: &NodeId| {
         let record = stored.remove(number).unwrap_or_default();
         if voters.contains(number) { NodeRecord { role: Role::Voter, ..record } } else { record }

@@ -80,7 +80,8 @@ pub fn newest(dir: &Path, options: &Options) -> Result<Newest> {
 pub fn newest_of_groups(dir: &Path, options: &Options) -> Result<BTreeMap<u32, Option<Newest>>> {
     let _lock = recovery::take_lock(&*options.host.vfs, dir, false)?;
     let end_of = |group: u32| {
-        let (dir, options) = (group_dir(dir, group), options.clone().of_group(group));
+        let dir = group_dir(dir, group);
+        let options = options.clone().of_group(group);
         let (id, restart) = match load(&dir, &options) {
             Err(error) if matches!(error.code(), Code::InvalidArgument | Code::NotFound) => {
                 return Ok((group, None));
@@ -103,10 +104,12 @@ pub fn continue_alone(
 ) -> Result<AppliedErasures> {
     // A wrong file must change nothing.
     let erasures = read_erasures(dir, options, erasures)?;
-    let (found, before) = (newest(dir, options)?, begin_cluster(dir, options)?);
+    let found = newest(dir, options)?;
+    let before = begin_cluster(dir, options)?;
     let own = before.get_node(&found.node).cloned().ok_or_else(|| removed(found.node, dir))?;
     OfflineReplica::change(dir, options, |alone| {
-        let (database, state) = (&alone.database, alone.database.shard.snapshot());
+        let database = &alone.database;
+        let state = alone.database.shard.snapshot();
         let directory = state.directory.clone().unwrap_or_default();
         let known = state.collections.values().map(|view| view.descriptor.incarnation());
         let now_us = options.host.clock.wall_us();

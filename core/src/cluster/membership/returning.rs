@@ -104,7 +104,8 @@ impl Known {
 
     /// Returns the entries that the node with this `log` lacks although it has acknowledged them to this member.
     fn lost_by(&self, log: &RaftLog) -> Option<MissingEntries> {
-        let (leader, last) = (self.vote?, self.acknowledged?);
+        let leader = self.vote?;
+        let last = self.acknowledged?;
         let lost = MissingEntries { leader, last };
         log.refusal(&lost).is_none().then_some(lost)
     }

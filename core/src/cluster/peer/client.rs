@@ -164,7 +164,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         }
         let bytes: usize = asked.entries.iter().map(|entry| entry.payload.len()).sum();
         let within = option.hard_ttl() + EACH_MIB.mul_f64(bytes as f64 / f64::from(1 << 20));
-        let (client, certificate) = (self.client()?, self.certificate.load_full());
+        let client = self.client()?;
+        let certificate = self.certificate.load_full();
         let answer = self.sending.send(client, certificate, asked, within).await;
         let answer = answer.map_err(|status| refused(&status))?;
         self.only = <[u8; 16]>::try_from(&answer.only[..]).ok().map(CollectionId);

@@ -278,7 +278,8 @@ mod tests {
         assert_eq!(read_voted(&voted(&answer)).unwrap(), answer);
         let request = TransferLeaderRequest::<TypeConfig>::new(Vote::new_committed(4, 2), 3, None);
         assert_eq!(read_take_lead(&take_lead(to, &request)).unwrap(), request);
-        let (leader, last) = (Vote::new_committed(4, 2), LogId::new_term_index(3, 9));
+        let leader = Vote::new_committed(4, 2);
+        let last = LogId::new_term_index(3, 9);
         let read = read_copy_needed(&copy_needed(to, &leader, Some(&last))).unwrap();
         assert_eq!(read, MissingEntries { leader, last });
     }

@@ -85,7 +85,8 @@ impl Follower {
     /// Stops the database, because its folder is from before the other nodes have joined, and `leader` leads them.
     fn stop(&self, leader: NodeId) -> Status {
         let env = &self.database.shard.env;
-        let (number, dir) = (self.own.node, env.dir.display());
+        let number = self.own.node;
+        let dir = env.dir.display();
         let error = Error::invalid(format!(
             "the folder of node {number} is an older copy, from before the other nodes have joined, and node {leader} leads the \
              cluster now: remove this node with `blockdb cluster remove {number}`, delete the folder {dir}, and let it join \

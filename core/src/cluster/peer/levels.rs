@@ -31,7 +31,8 @@ impl Peer {
 
     /// Infers the level of a program that does not state it.
     async fn unstated_level(&self) -> Result<Level> {
-        let (target, name) = (Some(convert::target(self.recipient())), CALL_OF_ARCHIVES.to_owned());
+        let target = Some(convert::target(self.recipient()));
+        let name = CALL_OF_ARCHIVES.to_owned();
         let mut request = Request::new(CallRequest { target, name, ..CallRequest::default() });
         request.set_timeout(ANSWER_WITHIN);
         let client = channel(&self.address, self.certificate.load_full().as_deref())?;

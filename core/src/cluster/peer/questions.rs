@@ -103,7 +103,8 @@ impl Peer {
 
     /// Asks this node to store an event of `user` in the audit log. The node must be the leader.
     pub async fn note(&self, event: Document, user: Option<&str>) -> Result<()> {
-        let (target, user) = (self.target(), user.map(str::to_owned));
+        let target = self.target();
+        let user = user.map(str::to_owned);
         let question = wire::NoteRequest { target, event: event.into_bytes(), user };
         let noted = self.ask(question, ANSWER_WITHIN, async |mut client, it| client.note(it).await);
         noted.await.map(drop)

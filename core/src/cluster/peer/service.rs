@@ -103,7 +103,8 @@ impl PeerService {
     ) -> Self {
         let known = (log.clone(), probation.clone());
         let follower = Follower::new(identity, node.clone(), known, database.clone());
-        let (acts, joining) = (Arc::new(Semaphore::new(ACTS_MAX)), Mutex::default());
+        let acts = Arc::new(Semaphore::new(ACTS_MAX));
+        let joining = Mutex::default();
         PeerService {
             identity,
             node,
@@ -291,7 +292,9 @@ impl PeerService {
             end,
             head: Default::default(),
         });
-        let (applied, time_us, ends) = (ended.applied, ended.time_us, ends.collect());
+        let applied = ended.applied;
+        let time_us = ended.time_us;
+        let ends = ends.collect();
         Ok(Response::new(wire::EndBlocksResponse { applied, time_us, ends }))
     }
 
@@ -408,7 +411,8 @@ impl PeerService {
             .admit(Some(node_of(target.node)), level)
             .map_err(too_early)?;
         let (give, take) = mpsc::channel(PIECES_WAITING);
-        let (database, notes) = (self.database.clone(), self.notes.clone());
+        let database = self.database.clone();
+        let notes = self.notes.clone();
         tokio::task::spawn_blocking(move || {
             let mut send = |piece| {
                 give.blocking_send(Ok(piece))

@@ -28,7 +28,8 @@ impl Deferred {
 
     fn append(&mut self, index: u64) -> Report {
         let (sender, report) = TypeConfig::oneshot::<std::io::Result<()>>();
-        let (entries, flushed) = (vec![entry(1, index, 1000)], IOFlushed::signal(sender));
+        let entries = vec![entry(1, index, 1000)];
+        let flushed = IOFlushed::signal(sender);
         now(RaftLogStorage::<TypeConfig>::append(&mut self.store, entries, flushed)).unwrap();
         report.map(|report| report.expect("the completion is reported").is_ok()).boxed()
     }
@@ -95,7 +96,8 @@ fn a_purge_keeps_the_later_entries_that_wait_for_a_sync() {
 fn readers_see_whole_entries_while_segments_are_recycled() {
     let disk = disk();
     let log = open(&RaftLogOptions { cache_bytes: 3000, ..small(&disk) });
-    let (done, read) = (&AtomicBool::new(false), &AtomicU64::new(0));
+    let done = &AtomicBool::new(false);
+    let read = &AtomicU64::new(0);
     thread::scope(|scope| {
         let mut store = log.store().unwrap();
         let reader = store.reader();

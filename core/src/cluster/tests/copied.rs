@@ -53,7 +53,8 @@ fn missing() -> MissingEntries {
 
 #[test]
 fn a_database_is_kept_after_an_earlier_attempt_to_join_a_cluster() {
-    let (disk, dir) = (disk(), Path::new("db"));
+    let disk = disk();
+    let dir = Path::new("db");
     let options = on(&disk);
     // No node answered, so nothing was copied.
     drop(ReceivingFolder::without_data(dir, &options).unwrap().begin().unwrap());
@@ -65,7 +66,8 @@ fn a_database_is_kept_after_an_earlier_attempt_to_join_a_cluster() {
 #[test]
 fn existing_data_is_never_deleted_to_make_a_node() {
     let disk = disk();
-    let (options, [first, second, third]) = (on(&disk), ["1", "2", "3"].map(Path::new));
+    let options = on(&disk);
+    let [first, second, third] = ["1", "2", "3"].map(Path::new);
     options.open_database(second).unwrap().close().unwrap();
     let nodes = [first, second].map(|dir| (dir.to_owned(), Member::default()));
     assert!(founding::found_together(&options, &nodes).is_err());
@@ -82,7 +84,8 @@ fn existing_data_is_never_deleted_to_make_a_node() {
 
 #[test]
 fn a_copy_keeps_the_token_of_the_administrator() {
-    let (disk, dir) = (disk(), Path::new("db"));
+    let disk = disk();
+    let dir = Path::new("db");
     let files = ["admin.token", "keys/old.key"].map(|name| dir.join("global_metadata").join(name));
     write_node(&disk, dir);
     files.iter().for_each(|file| disk.write_file(file, b"a secret"));
@@ -93,7 +96,8 @@ fn a_copy_keeps_the_token_of_the_administrator() {
 
 #[test]
 fn a_power_loss_while_data_is_deleted_never_leaves_a_restart_point_without_ledgers() {
-    let (disk, dir) = (disk(), Path::new("db"));
+    let disk = disk();
+    let dir = Path::new("db");
     let restart = RestartPoint::path(dir, SHARD);
     let ledger = dir.join("collections/col_1/blockchain_000001.dat");
     write_node(&disk, dir);
@@ -115,7 +119,8 @@ fn a_power_loss_while_data_is_deleted_never_leaves_a_restart_point_without_ledge
 
 #[test]
 fn the_folder_of_a_node_that_copies_data_does_not_become_another_database() {
-    let (disk, dir) = (disk(), Path::new("db"));
+    let disk = disk();
+    let dir = Path::new("db");
     write_node(&disk, dir);
     let path = RestartPoint::path(dir, SHARD);
     let options = on(&disk);
@@ -128,7 +133,8 @@ fn the_folder_of_a_node_that_copies_data_does_not_become_another_database() {
 
 #[test]
 fn a_node_keeps_its_vote_and_refuses_a_copy_without_its_entries() {
-    let (disk, dir) = (disk(), Path::new("db"));
+    let disk = disk();
+    let dir = Path::new("db");
     let options = on(&disk);
     let raft = RaftLogOptions::new(Arc::new(disk), dir.join("raft"), DATABASE);
     let log = open(&raft);
@@ -150,7 +156,8 @@ fn a_node_keeps_its_vote_and_refuses_a_copy_without_its_entries() {
 
 #[test]
 fn a_node_keeps_its_data_if_the_request_of_a_leader_is_outdated() {
-    let (disk, dir) = (disk(), Path::new("db"));
+    let disk = disk();
+    let dir = Path::new("db");
     let options = on(&disk);
     write_node(&disk, dir);
     let log = open(&RaftLogOptions::new(Arc::new(disk.clone()), dir.join("raft"), DATABASE));
@@ -164,7 +171,8 @@ fn a_node_keeps_its_data_if_the_request_of_a_leader_is_outdated() {
         ReceivingFolder::of_node(dir, &options, Some(&missing)).unwrap().is_some()
     };
 
-    let (earlier, present) = (Vote::new_committed(3, 1), Vote::new_committed(4, 1));
+    let earlier = Vote::new_committed(3, 1);
+    let present = Vote::new_committed(4, 1);
     assert!(!copies(earlier, id(3, 50)), "the node has voted since this leader was elected");
     assert!(!copies(present, id(1, 2)) && !copies(present, id(2, 3)), "the node has the entry");
     assert!(copies(present, id(3, 3)), "the node has another entry in this place");
@@ -195,7 +203,8 @@ fn entries_that_are_to_be_deleted_count_as_deleted() {
 
 #[test]
 fn a_cluster_does_not_continue_with_incomplete_data() {
-    let (disk, dir) = (disk(), Path::new("db"));
+    let disk = disk();
+    let dir = Path::new("db");
     let options = on(&disk);
     // The first folder is that of a new node, the second that of a node that replaces its data.
     for _ in 0..2 {

@@ -60,7 +60,8 @@ impl Known {
 pub fn check_image(image: &SimDisk, truth: &Known, label: &str, deep: bool) {
     if deep {
         let twice = image.process_crash_image();
-        let (seen, name) = (truth.clone(), label.to_owned());
+        let seen = truth.clone();
+        let name = label.to_owned();
         let seeds = AtomicU64::new(0);
         twice.observe(Some(Arc::new(move |disk, op| {
             for mode in CrashMode::HONEST {
@@ -95,7 +96,8 @@ fn script(seed: u64, steps: u64) -> u64 {
     let disk = disk();
     let truth = Arc::new(Mutex::new(Known::of(Model::default())));
     let images = Arc::new(AtomicU64::new(0));
-    let (seen, count) = (truth.clone(), images.clone());
+    let seen = truth.clone();
+    let count = images.clone();
     disk.observe(Some(Arc::new(move |disk, op| {
         let first = count.fetch_add(CrashMode::HONEST.len() as u64, SeqCst);
         if !is_sampled(3, op.index) {

@@ -70,7 +70,8 @@ fn an_error_stops_the_group_and_loses_nothing_acknowledged() {
         Fault::Once(std::io::ErrorKind::StorageFull),
         Fault::ForGood(std::io::ErrorKind::Other),
     ];
-    let (mut tried, mut struck) = (0, 0);
+    let mut tried = 0;
+    let mut struck = 0;
     for seed in 1..=u64::from(crate::cases::cases(3)) {
         let all = faults.into_iter().flat_map(|fault| (0..40).map(move |at| (fault, at)));
         for (fault, at) in sample(3, all) {

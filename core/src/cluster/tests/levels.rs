@@ -131,13 +131,15 @@ fn a_program_below_the_level_of_its_cluster_does_not_open_its_folder() {
 fn features_are_refused_with_the_number_of_the_node_that_cannot_read_them() {
     let db = found(&SimDisk::new());
     round(&db, OWN, OLDEST);
-    let (database, plain) = (db.database(), IndexOptions::default);
+    let database = db.database();
+    let plain = IndexOptions::default;
     let events = db.create_collection("events", CollectionOptions::new()).unwrap();
     events.insert(("e-1", doc! { "n": 1 })).unwrap();
     events.create_index("by_n", &["n"], plain()).unwrap();
     let set = |name: &str, value| database.configure("events", &[(name.to_owned(), value)], &None);
     let hold = |name: &str, filter: Document| {
-        let (name, filter) = (name.to_owned(), Some(filter.to_object()));
+        let name = name.to_owned();
+        let filter = Some(filter.to_object());
         let hold = Hold { name, keys: Vec::new(), seqs: Vec::new(), filter, set_us: 0 };
         database.eraser().hold("events", hold, &None)
     };
@@ -181,7 +183,8 @@ fn what_is_due_follows_the_holds_of_the_earliest_node() {
     round(&db, OWN, RELEASED);
     let options = CollectionOptions::new().set("retain_max_days", 30);
     db.create_collection("events", options).unwrap().insert(doc! { "ok": "True" }).unwrap();
-    let (name, filter) = ("case".to_owned(), Some(doc! { "ok": true }.to_object()));
+    let name = "case".to_owned();
+    let filter = Some(doc! { "ok": true }.to_object());
     let hold = Hold { name, keys: Vec::new(), seqs: Vec::new(), filter, set_us: 0 };
     db.database().eraser().hold("events", hold, &None).unwrap();
     let due = || db.database().eraser().due("events", 60).map(|it| (it.records, it.held)).unwrap();

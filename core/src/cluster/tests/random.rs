@@ -11,7 +11,8 @@ fn walk(seed: u64, steps: u64) {
     let segment_bytes = [4096, 16_384][dice.below(2) as usize];
     let options = RaftLogOptions { segment_bytes, cache_bytes, ..small(&disk) };
     let mut log = open(&options);
-    let (mut store, mut model) = (log.store().unwrap(), Model::default());
+    let mut store = log.store().unwrap();
+    let mut model = Model::default();
     for number in 0..steps {
         let step = model.roll(&mut dice);
         model.take(&step);

@@ -139,7 +139,8 @@ fn a_stream_ends_when_another_leads_or_entries_are_gone() {
     append(&mut store, (0..6).map(|index| entry(1, index, 600_000)).collect()).unwrap();
     let vote = Vote::new_committed(1, 4);
     save_vote(&mut store, vote).unwrap();
-    let (mut reader, mut other) = (store.reader(), store.reader());
+    let mut reader = store.reader();
+    let mut other = store.reader();
     let stream =
         RaftLogReader::<TypeConfig>::leader_bounded_stream(&mut reader, vote.leader_id, ..);
     let mut bounded = std::pin::pin!(now(stream));

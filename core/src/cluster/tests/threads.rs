@@ -31,7 +31,8 @@ impl Waiting for Threads {
 
 #[test]
 fn a_follower_syncs_only_small_entries_on_the_thread_of_raft() {
-    let (threads, log) = (Threads::default(), open(&options(Arc::new(disk()))));
+    let threads = Threads::default();
+    let log = open(&options(Arc::new(disk())));
     let mut store = log.store().unwrap().sync_on(syncing(threads.clone(), || false));
     append(&mut store, vec![entry(1, 1, 100)]).unwrap();
     append(&mut store, vec![entry(1, 2, 3 << 20)]).unwrap();

@@ -70,7 +70,8 @@ impl Projection {
 
 /// The fields of `object` that `routes` lead to. The length of the routes limits the recursion.
 fn select(object: &Object, routes: &[Route<'_>]) -> Object {
-    let (mut shown, mut passed) = (Object::new(), Vec::new());
+    let mut shown = Object::new();
+    let mut passed = Vec::new();
     for (name, rest) in routes.iter().flat_map(|route| route.steps()) {
         match (object.get(name), rest) {
             (Some(value), None) => drop(shown.insert(name, value)),

@@ -248,7 +248,8 @@ impl IndexFields {
         let mut arrays = values.iter().enumerate().filter(|(_, value)| value.as_array().is_some());
         match (arrays.next(), arrays.next()) {
             (Some((first, _)), Some((second, _))) => {
-                let (first, second) = (&self.values[first].target, &self.values[second].target);
+                let first = &self.values[first].target;
+                let second = &self.values[second].target;
                 Err(Error::invalid(format!(
                     "the fields {first} and {second} of one index are both arrays; an index takes \
                      one array per document"

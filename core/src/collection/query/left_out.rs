@@ -82,7 +82,8 @@ impl Subject {
 
     /// The fields of the conditions.
     pub fn of_filter(filter: &Filter) -> Vec<Self> {
-        let (undecided, mut subjects) = (Filter(filter.undecided()), Vec::new());
+        let undecided = Filter(filter.undecided());
+        let mut subjects = Vec::new();
         for (path, tests) in filter.typed_tests().into_iter().take(NOTED_FIELDS_MAX) {
             subjects.extend(Subject::of_reading(&Target::Field(path.clone()), &undecided));
             subjects.push(Subject::new(&path, Unfit::For(tests), undecided.0.clone()));

@@ -145,7 +145,8 @@ impl ByteSet {
         if self.slots.len() <= CACHED_SLOTS || self.list.len() == 0 {
             return;
         }
-        let (mut all, mask) = ([0; BATCH], self.slots.len() - 1);
+        let mut all = [0; BATCH];
+        let mask = self.slots.len() - 1;
         let all = &mut all[..hashes.len()];
         all.copy_from_slice(hashes);
         for own in all.iter_mut() {
@@ -182,7 +183,8 @@ impl ByteSet {
     #[cold]
     fn grow(&mut self) {
         assert!(self.slots.len() <= POSITION as usize / 2 + 1, "a set has too many strings");
-        let (mask, mut hashes) = (2 * self.slots.len() - 1, Vec::with_capacity(BATCH));
+        let mask = 2 * self.slots.len() - 1;
+        let mut hashes = Vec::with_capacity(BATCH);
         // The old slots are freed first.
         self.slots = Vec::new();
         self.slots = vec![0; mask + 1];

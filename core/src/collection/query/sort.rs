@@ -177,7 +177,8 @@ mod tests {
         let sort = sort(fields).unwrap();
         let mut keyed: Vec<(Vec<u8>, u64)> = (0..4)
             .map(|at| {
-                let (key, time_us) = (["k2", "k1", "k4", "k3"][at], [7, 7, 8, 8][at]);
+                let key = ["k2", "k1", "k4", "k3"][at];
+                let time_us = [7, 7, 8, 8][at];
                 let document = &documents[at];
                 let record = Encoded {
                     key,

@@ -282,7 +282,9 @@ pub(super) fn has_year_last(text: &str) -> bool {
     }
     let mut parts = text.split(|mark: char| !mark.is_ascii_alphanumeric());
     let mut next = || parts.next().unwrap_or_default();
-    let (day, month, year) = (next(), next(), next());
+    let day = next();
+    let month = next();
+    let year = next();
     let is_year = year.len() == 4 && year.parse().is_ok_and(|it: u16| (1900..2200).contains(&it));
     day.len() <= 2 && (1..=3).contains(&month.len()) && is_year
 }

@@ -125,7 +125,8 @@ impl Decimal {
 
 /// Whether `number` is an integer multiple of `unit`, which must be greater than 0.
 pub(super) fn is_multiple(number: Number, unit: Number) -> bool {
-    let (number, unit) = (Decimal::of(number), Decimal::of(unit));
+    let number = Decimal::of(number);
+    let unit = Decimal::of(unit);
     if number.digits == 0 {
         return true;
     }

@@ -80,7 +80,8 @@ impl<'n> Comparison<'n> {
     /// Compares the pair of a step for values of the types in `limit`.
     fn compare_pair(&mut self, step: usize, limit: Kinds) {
         let (older_id, newer_id) = self.steps[step].pair;
-        let (older, newer) = (&self.older[older_id], &self.newer[newer_id]);
+        let older = &self.older[older_id];
+        let newer = &self.newer[newer_id];
         if newer_id == ANYTHING || older.kinds.is_empty() {
             return;
         }

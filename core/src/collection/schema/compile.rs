@@ -134,10 +134,13 @@ impl Maker<'_, '_> {
         let additional: Vec<PartId> = free.filter_map(|at| parts[*at].additional).collect();
         let items: Vec<PartId> = set.iter().filter_map(|at| parts[*at].items).collect();
         let names: Vec<PartId> = set.iter().filter_map(|at| parts[*at].names).collect();
-        let (additional, items) = (self.node_of(&additional)?, self.node_of(&items)?);
+        let additional = self.node_of(&additional)?;
+        let items = self.node_of(&items)?;
         let names = self.node_of(&names)?;
         let prefix = self.prefix(&set)?;
-        let (mut patterned, mut unions, mut not) = (Vec::new(), Vec::new(), Vec::new());
+        let mut patterned = Vec::new();
+        let mut unions = Vec::new();
+        let mut not = Vec::new();
         for part in set.iter().map(|at| &parts[*at]) {
             if !part.patterned.is_empty() {
                 let patterns = part.patterned.iter();
@@ -159,8 +162,13 @@ impl Maker<'_, '_> {
             self.spend(part.patterned.len() + part.any_of.len() + part.one_of.len())?;
         }
         let made = &mut self.nodes[node];
-        (made.additional, made.items, made.names, made.prefix) = (additional, items, names, prefix);
-        (made.patterned, made.unions, made.not) = (patterned, unions, not);
+        made.additional = additional;
+        made.items = items;
+        made.names = names;
+        made.prefix = prefix;
+        made.patterned = patterned;
+        made.unions = unions;
+        made.not = not;
         let edges = made.edges.iter().enumerate();
         made.required = edges.filter(|(_, edge)| edge.required).map(|(at, _)| at).collect();
         Ok(())
@@ -181,7 +189,8 @@ impl Maker<'_, '_> {
     /// A part and all parts that apply together with it, in order.
     fn with_others(&mut self, part: PartId) -> Result<Vec<PartId>> {
         self.mark += 1;
-        let (mut found, mut waiting) = (Vec::new(), vec![part]);
+        let mut found = Vec::new();
+        let mut waiting = vec![part];
         while let Some(at) = waiting.pop() {
             if self.marks[at] != self.mark {
                 self.marks[at] = self.mark;
@@ -197,7 +206,8 @@ impl Maker<'_, '_> {
         let parts = self.parts;
         let children: Vec<(PartId, &'static str)> =
             set.iter().flat_map(|at| parts[*at].children(name)).collect();
-        let (mut refused_by, mut default) = ("additionalProperties", None);
+        let mut refused_by = "additionalProperties";
+        let mut default = None;
         for (part, rule) in &children {
             let together = self.with_others(*part)?;
             if *rule != "additionalProperties" && together.iter().any(|at| parts[*at].never) {
@@ -283,8 +293,11 @@ fn unite(nodes: &mut [Node]) {
 fn unite_node(nodes: &mut [Node], at: NodeId) {
     let mut unions = std::mem::take(&mut nodes[at].unions);
     unions.retain(|union| {
-        let (mut kinds, mut typed, mut formatted) = (Kinds::NONE, Kinds::NONE, false);
-        let (mut is_plain, mut overlaps) = (true, false);
+        let mut kinds = Kinds::NONE;
+        let mut typed = Kinds::NONE;
+        let mut formatted = false;
+        let mut is_plain = true;
+        let mut overlaps = false;
         for node in union.nodes.iter().map(|node| &nodes[*node]) {
             overlaps |= kinds.meets(node.kinds);
             kinds = kinds.or(node.kinds);

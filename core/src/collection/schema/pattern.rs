@@ -139,7 +139,9 @@ fn split_ahead(text: &str) -> Option<(Vec<(bool, String)>, String)> {
 /// The position of the parenthesis that closes the group around `text`, and whether the group has a
 /// `|` that is not inside an inner group.
 fn group_end(text: &str) -> (Option<usize>, bool) {
-    let (mut depth, mut in_class, mut has_alternative) = (0_usize, false, false);
+    let mut depth = 0_usize;
+    let mut in_class = false;
+    let mut has_alternative = false;
     let mut chars = text.char_indices();
     while let Some((at, char)) = chars.next() {
         match char {

@@ -64,7 +64,8 @@ impl Walk {
         let mut walk =
             Walk { height: vec![0; count], returns: vec![false; count], has_circle: false };
         // The position of each part on the current path, and whether it is finished.
-        let (mut place, mut done) = (vec![usize::MAX; count], vec![false; count]);
+        let mut place = vec![usize::MAX; count];
+        let mut done = vec![false; count];
         for start in 0..count {
             if done[start] {
                 continue;
@@ -76,7 +77,8 @@ impl Walk {
                 let Some(next) = open.pop() else {
                     let below = parts.list[at].in_place().map(|next| walk.height[next] + 1);
                     walk.height[at] = below.max().unwrap_or(0);
-                    (place[at], done[at]) = (usize::MAX, true);
+                    place[at] = usize::MAX;
+                    done[at] = true;
                     way.pop();
                     continue;
                 };

@@ -102,7 +102,8 @@ impl<'s> SubjectMarks<'s> {
     }
 
     fn covers_route(&self, route: Route<'_>) -> bool {
-        let (object, text) = (Value::Object(Object::new()), Value::String(String::new()));
+        let object = Value::Object(Object::new());
+        let text = Value::String(String::new());
         // The parts for each rest of the route, by its length. So each rest is visited once.
         let mut open = BTreeMap::from([(route.text().len(), (route, vec![0]))]);
         let mut is_marked = false;
@@ -183,14 +184,16 @@ impl<'s> SubjectMarks<'s> {
         if !self.has_dotted_names && !name.contains('.') {
             return (Vec::new(), Vec::new());
         }
-        let (mut parts, mut begun) = (applied.to_vec(), begun.to_vec());
+        let mut parts = applied.to_vec();
+        let mut begun = begun.to_vec();
         for (index, word) in name.split('.').enumerate() {
             if index > 0 {
                 parts = self.applied(parts, &Value::Object(Object::new()));
             }
             let declared = parts.iter().flat_map(|at| &self.parts[*at].properties);
             let names = declared.map(|(name, part)| (&**name, *part)).chain(begun);
-            let (mut ended, mut continued) = (Vec::new(), Vec::new());
+            let mut ended = Vec::new();
+            let mut continued = Vec::new();
             for (name, part) in names.filter(|(_, part)| self.leads_to_mark[*part]) {
                 match name.split_once('.') {
                     None if name == word => ended.push(part),
@@ -198,7 +201,8 @@ impl<'s> SubjectMarks<'s> {
                     _ => {}
                 }
             }
-            (parts, begun) = (ended, continued);
+            parts = ended;
+            begun = continued;
         }
         (parts, begun)
     }
@@ -230,7 +234,8 @@ impl<'s> SubjectMarks<'s> {
 
     /// Whether `value` has the tags of a member of a union: its fields with `const` or `enum`. `None` without tags.
     fn tag(&self, member: PartId, value: &Value) -> Option<bool> {
-        let (fields, mut fits) = (value.as_object()?, None);
+        let fields = value.as_object()?;
+        let mut fits = None;
         let referred = |at: PartId| std::iter::successors(Some(at), |at| self.parts[*at].reference);
         for (name, property) in referred(member).flat_map(|at| &self.parts[at].properties) {
             let Some(found) = fields.get(name) else { continue };

@@ -12,7 +12,8 @@ use crate::error::{Code, Error, Result};
 impl ArchiveManager<'_> {
     /// The addresses of the places from which archived segments are read. The place of the settings can have a copy of a shelf.
     fn places_read(&self) -> Result<Vec<String>> {
-        let (archive, mut all) = (&self.shard.env.archive, Vec::new());
+        let archive = &self.shard.env.archive;
+        let mut all = Vec::new();
         for state in self.scope.all_shards().iter().map(|shard| shard.snapshot()) {
             for view in
                 state.collections.values().filter(|it| it.descriptor.status != Status::Moved)
@@ -34,11 +35,14 @@ impl ArchiveManager<'_> {
 
     /// Takes the places that this database needs, and the former places of the folders that have claimed these.
     pub(super) fn take_over(&self, report: &mut ArchiveReport) -> Result<()> {
-        let (archive, mut uses) = (&self.shard.env.archive, Uses::default());
+        let archive = &self.shard.env.archive;
+        let mut uses = Uses::default();
         self.scope.all_shards().iter().try_for_each(|shard| uses.add_shelves(shard, false))?;
-        let (mut folders, inherited) = (self.folders()?, archive.inherited()?);
+        let mut folders = self.folders()?;
+        let inherited = archive.inherited()?;
         // A copy with its own copy of the objects leaves the place in its stubs to its original.
-        let (claimed, read) = (archive.claimed()?, self.places_read()?);
+        let claimed = archive.claimed()?;
+        let read = self.places_read()?;
         folders.retain(|(place, _)| {
             claimed.iter().any(|it| it.0.address() == place.address())
                 || read.iter().any(|it| it == place.address())
@@ -89,7 +93,8 @@ impl ArchiveManager<'_> {
     fn other_copies(&self) -> Result<Vec<(Arc<Place>, String)>> {
         let archive = &self.shard.env.archive;
         let Some(place) = archive.own_place() else { return Ok(Vec::new()) };
-        let (prefix, own) = (format!("{}-", self.shard.env.root_id), archive.own_folder());
+        let prefix = format!("{}-", self.shard.env.root_id);
+        let own = archive.own_folder();
         let others =
             place.folders("")?.into_iter().filter(|it| it.starts_with(&prefix) && *it != own);
         Ok(others.map(|folder| (place.clone(), folder)).collect())

@@ -104,9 +104,10 @@ fn parent(name: &str) -> &str {
 impl Uses {
     /// Adds the shelves in the stubs of `shard`. With `may_move`, also those to which its local segments would move.
     pub(crate) fn add_shelves(&mut self, shard: &Shard, may_move: bool) -> Result<()> {
-        let (archive, state) = (&shard.env.archive, shard.snapshot());
-        let (own, may_move) =
-            (&archive.settings().place, may_move && archive.settings().moves_segments());
+        let archive = &shard.env.archive;
+        let state = shard.snapshot();
+        let own = &archive.settings().place;
+        let may_move = may_move && archive.settings().moves_segments();
         for view in state.collections.values().filter(|it| it.descriptor.status != Status::Moved) {
             if view.descriptor.status == Status::Arriving {
                 let detail = format!(
@@ -260,8 +261,10 @@ impl ArchiveManager<'_> {
 
     /// The folders in which this database has or can have objects.
     pub(super) fn folders(&self) -> Result<Vec<(Arc<Place>, String)>> {
-        let (archive, mut uses) = (&self.shard.env.archive, Uses::default());
-        let (mut all, own) = (archive.claimed()?, archive.own_folder());
+        let archive = &self.shard.env.archive;
+        let mut uses = Uses::default();
+        let mut all = archive.claimed()?;
+        let own = archive.own_folder();
         self.scope.all_shards().iter().try_for_each(|shard| uses.add_shelves(shard, false))?;
         for address in uses.places.iter().filter(|address| !address.is_empty()) {
             if !all.iter().any(|(place, folder)| place.address() == address && *folder == own) {
@@ -278,7 +281,8 @@ impl ArchiveManager<'_> {
         report: &mut ArchiveReport,
     ) -> Result<()> {
         // Choose the folders, and list their objects.
-        let (archive, shards) = (&self.shard.env.archive, self.scope.all_shards());
+        let archive = &self.shard.env.archive;
+        let shards = self.scope.all_shards();
         let mut folders = self.folders()?;
         let given_up = Vec::from_iter(given_up.map(|name| self.given_up(name)).transpose()?);
         folders.retain(|(place, folder)| !has(&given_up, place, folder));
@@ -324,7 +328,8 @@ impl ArchiveManager<'_> {
 
         // Report the unused objects of each folder, and delete them if the caller has confirmed
         // this.
-        let (own, settings) = (archive.own_folder(), archive.settings());
+        let own = archive.own_folder();
+        let settings = archive.settings();
         for ((place, folder), listed) in folders.iter().zip(listed) {
             let is_given_up = has(&given_up, place, folder);
             let is_needed = *folder == own

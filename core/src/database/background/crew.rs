@@ -89,7 +89,8 @@ impl Crew {
     /// Creates resources for databases with these sizes and limits.
     pub fn new(tuning: &Tuning) -> Self {
         let resources = Arc::new(Resources::new(tuning));
-        let (state, ended) = (Mutex::default(), Condvar::new());
+        let state = Mutex::default();
+        let ended = Condvar::new();
         Crew { shared: Arc::new(Shared { resources, state, ended }) }
     }
 
@@ -106,7 +107,8 @@ impl Crew {
     ) -> Result<Membership> {
         let mut state = self.shared.state.lock();
         while let Some(name) = THREADS.get(state.threads.len()).map(|thread| thread.name()) {
-            let (shared, thread) = (self.shared.clone(), state.threads.len());
+            let shared = self.shared.clone();
+            let thread = state.threads.len();
             let started = shard.env.host.threads.start(name, Box::new(move || shared.run(thread)));
             state.threads.push(started.map_err(|cause| not_started(name, &cause))?);
         }

@@ -114,8 +114,10 @@ fn a_database_is_open_before_the_blocks_of_replayed_records_are_written() {
     let disk = disk.process_crash_image();
     let (writing, writes) = mpsc::channel();
     let (opened, is_open) = mpsc::channel::<()>();
-    let (is_open, in_time) = (Mutex::new(is_open), Arc::new(AtomicBool::new(false)));
-    let (has_begun, noted) = (AtomicBool::new(false), in_time.clone());
+    let is_open = Mutex::new(is_open);
+    let in_time = Arc::new(AtomicBool::new(false));
+    let has_begun = AtomicBool::new(false);
+    let noted = in_time.clone();
     disk.observe(Some(Arc::new(move |_: &SimDisk, op: &Op| {
         let is_block =
             std::thread::current().name() == Some(SEALER) && op.path.starts_with("/db/collections");

@@ -60,7 +60,8 @@ pub(crate) struct Copied {
 impl Copy {
     /// Refers to the ledgers in `dir` without accessing any file.
     pub fn new(host: &Host, dir: &Path, segment_bytes: u64) -> Self {
-        let (vfs, dir) = (host.vfs.clone(), dir.to_owned());
+        let vfs = host.vfs.clone();
+        let dir = dir.to_owned();
         let pool = Arc::new(FilePool::new(vfs.clone(), FILE_HANDLES_MAX));
         Copy { dir, vfs, pool, cache: Arc::new(BlockCache::new(CACHE_BYTES)), segment_bytes }
     }
@@ -89,13 +90,15 @@ impl Copy {
     /// A ledger that ends at `position`.
     pub fn ledger(&self, id: CollectionId, position: LedgerPosition) -> Ledger {
         let options = LedgerOptions { segment_bytes: self.segment_bytes, ..Default::default() };
-        let (pool, cache) = (self.pool.clone(), self.cache.clone());
+        let pool = self.pool.clone();
+        let cache = self.cache.clone();
         Ledger::open(pool, cache, self.folder(id), id.0, options, position)
     }
 
     /// Opens the ledger of `id`, which ends at `start`, to add blocks from elsewhere.
     pub fn begin(&self, id: CollectionId, start: LedgerPosition) -> Result<Ledger> {
-        let (ledger, folder) = (self.ledger(id, start), self.folder(id));
+        let ledger = self.ledger(id, start);
+        let folder = self.folder(id);
         self.vfs.create_dir(&folder).during("create folder", &folder)?;
         ledger.cut()?;
         Ok(ledger)
@@ -243,7 +246,8 @@ impl Copy {
 /// Adds the archived segments of `source` before `end_seq` to `ledger` as references. Returns the length of the blocks that it had
 /// to copy, and the end of the last reference.
 fn refer(ledger: &Ledger, source: &Ledger, end_seq: u64) -> Result<(u64, u64)> {
-    let (mut bytes, mut referred_seq) = (0, 0);
+    let mut bytes = 0;
+    let mut referred_seq = 0;
     let next_seq = || ledger.position().end_seq;
     while let Some(reference) = source.reference_at(next_seq())?
         && reference.end_seq() < end_seq

@@ -34,7 +34,8 @@ pub(super) struct FolderBackup<'a> {
 impl<'a> FolderBackup<'a> {
     /// Locks the folder `dir`, which is new or has a backup of this database.
     pub fn begin(shard: &'a Shard, leader: Option<&'a dyn Leader>, dir: &'a Path) -> Result<Self> {
-        let (env, encryption) = (&shard.env, shard.env.host.vfs.encryption());
+        let env = &shard.env;
+        let encryption = shard.env.host.vfs.encryption();
         if let Some(encryption) = encryption {
             encryption.share_keys(&env.dir, dir)?;
         }
@@ -52,7 +53,9 @@ impl<'a> FolderBackup<'a> {
 
     /// Adds the current state.
     pub fn run(self, keep: &Keep) -> Result<(BackupReport, Pass)> {
-        let (env, copy, mut report) = (&self.shard.env, &self.copy, BackupReport::default());
+        let env = &self.shard.env;
+        let copy = &self.copy;
+        let mut report = BackupReport::default();
         let refers = copy.refers(&env.archive, &self.before)?;
         let archived = if refers { Archived::Referred } else { Archived::Copied };
         let (cut, collections) = self.copy_one_state(archived, &mut report)?;
@@ -134,7 +137,9 @@ impl<'a> FolderBackup<'a> {
         archived: Archived<'_>,
         report: &mut BackupReport,
     ) -> Result<(Cut, BTreeMap<CollectionId, LedgerPosition>)> {
-        let (dir, copy, mut ends) = (self.dir, &self.copy, self.before.collections.clone());
+        let dir = self.dir;
+        let copy = &self.copy;
+        let mut ends = self.before.collections.clone();
         for _ in 0..CUTS_MAX {
             let cut = self.cut()?;
             if let Some(id) = ends.keys().find(|id| !cut.ends.contains_key(id)) {
@@ -201,7 +206,8 @@ impl<'a> FolderBackup<'a> {
     /// Removes the documents of purged collections. A ledger in which this meets damage is deleted, because it may keep some. Returns
     /// whether there was one.
     fn purge_in_copy(&self, cut: &Cut, next: &mut RestartPoint) -> Result<bool> {
-        let (copy, mut has_deleted) = (&self.copy, false);
+        let copy = &self.copy;
+        let mut has_deleted = false;
         for (id, end) in next.collections.clone() {
             if cut.state.collections[&id].descriptor.status != Status::Purged {
                 continue;
@@ -222,7 +228,9 @@ impl<'a> FolderBackup<'a> {
     /// Removes the documents of records from a copy that earlier backups have added, and that were erased since. The inner error is the
     /// first damage. It must not keep the documents of other collections, and each later run meets it again.
     fn erase_in_copy(&self, cut: &Cut, next: &mut RestartPoint) -> Result<Result<()>> {
-        let (copy, mut is_changed, mut outcome) = (&self.copy, false, Ok(()));
+        let copy = &self.copy;
+        let mut is_changed = false;
+        let mut outcome = Ok(());
         for (id, removed_seq) in &mut next.removed {
             let (collection, Some(end)) =
                 (&cut.state.collections[id].collection, next.collections.get_mut(id))

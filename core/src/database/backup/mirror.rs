@@ -121,7 +121,8 @@ impl Mirror {
         let check = |found| check_own(found, database_id, dir);
         let (lock, restart) = take_folder(&*host.vfs, dir, check)?;
         let copy = Copy::new(&host, dir, segment_bytes).with_archive(archive);
-        let (dir, growing) = (dir.to_owned(), BTreeMap::new());
+        let dir = dir.to_owned();
+        let growing = BTreeMap::new();
         Ok(Mirror {
             database_id,
             host,
@@ -229,7 +230,8 @@ impl Mirror {
             Entry::Vacant(new) => {
                 let start = self.restart.collections.get(&id).copied().unwrap_or_default();
                 let ledger = self.copy.begin(id, start)?;
-                let (next_seq, leaves) = (start.end_seq, Vec::new());
+                let next_seq = start.end_seq;
+                let leaves = Vec::new();
                 new.insert(Growing {
                     ledger,
                     next_seq,
@@ -251,7 +253,8 @@ impl Mirror {
         cancel: &dyn Cancel,
         report: &mut dyn FnMut(Vec<Finding>) -> Result<()>,
     ) -> Result<()> {
-        let (folder, growing) = (self.copy.maps(id), self.growing.get(&id));
+        let folder = self.copy.maps(id);
+        let growing = self.growing.get(&id);
         let Some(growing) = growing.filter(|_| self.is_whole(id)) else { return Ok(()) };
         if !growing.has_statement
             && (growing.first_erasure.is_none() || !Audit::has_begun(&folder)?)
@@ -321,7 +324,8 @@ impl Mirror {
         keep: &Keep,
         sources: &BTreeMap<CollectionId, ArchivedSource<'_>>,
     ) -> Result<(BackupReport, Pass)> {
-        let (vfs, before) = (self.host.vfs.clone(), self.restart.clone());
+        let vfs = self.host.vfs.clone();
+        let before = self.restart.clone();
         let mut report = self.sync()?;
         let others = self.compare(state.collections.iter().map(|(_, original)| original))?;
         if let Some(id) = others.keys().next().filter(|_| state.partial.is_none()) {

@@ -22,7 +22,8 @@ pub fn group_names(groups: &[u32]) -> String {
 
 /// Names what a partial state lacks.
 pub(super) fn lacking(partial: &Partial) -> String {
-    let (groups, names) = (group_names(&partial.groups), &partial.names);
+    let groups = group_names(&partial.groups);
+    let names = &partial.names;
     match names.len() {
         0 => groups,
         1..=NAMES_MAX => format!("{groups} with the collections {}", names.join(", ")),

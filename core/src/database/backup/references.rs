@@ -98,7 +98,8 @@ impl Pass {
 
 /// Runs `pass`, which makes a backup, until it is complete.
 pub(crate) fn in_passes(pass: impl Fn() -> Result<(BackupReport, Pass)>) -> Result<BackupReport> {
-    let (mut blocks, mut bytes) = (0, 0);
+    let mut blocks = 0;
+    let mut bytes = 0;
     for _ in 0..PASSES_MAX {
         let (report, achieved) = pass()?;
         (blocks, bytes) = (blocks + report.blocks, bytes + report.bytes);

@@ -91,9 +91,11 @@ pub(super) fn note_logs<'o>(
     database: &Database,
     live: impl Iterator<Item = &'o Original>,
 ) -> Result<()> {
-    let (act, incarnation) = (Act::begin(&database.shard)?, database.incarnation());
+    let act = Act::begin(&database.shard)?;
+    let incarnation = database.incarnation();
     for Original { descriptor, end_seq, .. } in live {
-        let (status, predecessors) = (Status::Moved, incarnation - 1);
+        let status = Status::Moved;
+        let predecessors = incarnation - 1;
         act.record(&Descriptor { status, predecessors, ..descriptor.clone() }, None)?;
         record(&act, &log_key(descriptor.id, incarnation), Value::Int(*end_seq as i64))?;
     }

@@ -39,7 +39,8 @@ impl BackupManager<'_> {
 impl Options {
     /// Returns the times of the states in the backup `dir`, oldest first. [`Options::restore_at`] restores each of them.
     pub fn backup_times(&self, dir: impl AsRef<Path>) -> Result<Vec<Timestamp>> {
-        let (vfs, dir) = (&*self.host.vfs, dir.as_ref());
+        let vfs = &*self.host.vfs;
+        let dir = dir.as_ref();
         let (_, newest) = load_backup(vfs, dir)?;
         times(vfs, dir, &newest)
     }
@@ -81,7 +82,8 @@ pub(in crate::database) fn add(
     let bytes = state.encode(database_id, SHARD);
     let prefix = if state.partial.is_some() { PARTIAL } else { COMPLETE };
     replace_file(vfs, &path(dir, prefix, state.last_time_us), &bytes)?;
-    let (complete, partial) = (stored(vfs, dir, COMPLETE)?, stored(vfs, dir, PARTIAL)?);
+    let complete = stored(vfs, dir, COMPLETE)?;
+    let partial = stored(vfs, dir, PARTIAL)?;
     let kept = keep.kept_with_partial(&complete, &partial);
     for (prefix, all) in [(COMPLETE, complete), (PARTIAL, partial)] {
         for time_us in all.difference(&kept) {

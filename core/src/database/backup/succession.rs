@@ -27,7 +27,8 @@ impl Database {
 impl BackupManager<'_> {
     /// The [incarnation](Database::incarnation) that has made the backup in `dir`. `None` if there is no backup.
     pub fn incarnation_in(&self, dir: &Path) -> Result<Option<u64>> {
-        let (env, found) = (&self.shard.env, self.newest(dir)?);
+        let env = &self.shard.env;
+        let found = self.newest(dir)?;
         let Some(end) = found.collections.get(&env.database_id) else { return Ok(None) };
         let copy = Copy::new(&env.host, dir, env.tuning.ledger_segment_bytes);
         let copied = copy.ledger(env.database_id, *end);

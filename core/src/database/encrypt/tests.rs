@@ -52,7 +52,8 @@ fn check(db: &Db, count: u64) {
 
 #[test]
 fn a_marked_text_is_in_no_file_of_an_encrypted_database_nor_of_its_backup() {
-    let (disk, key) = (SimDisk::new(), master());
+    let disk = SimDisk::new();
+    let key = master();
     let db = options(&disk, Some(&key), 1).open("db").unwrap();
     write(&db, 0..40);
     db.rotate("default").unwrap();
@@ -75,7 +76,8 @@ fn a_marked_text_is_in_no_file_of_an_encrypted_database_nor_of_its_backup() {
 
 #[test]
 fn an_unfinished_file_whose_beginning_is_damaged_is_removed() {
-    let (disk, key) = (SimDisk::new(), master());
+    let disk = SimDisk::new();
+    let key = master();
     let db = options(&disk, Some(&key), 1).open("db").unwrap();
     write(&db, 0..40);
     db.close().unwrap();
@@ -92,7 +94,8 @@ fn an_unfinished_file_whose_beginning_is_damaged_is_removed() {
 
 #[test]
 fn a_database_without_its_master_key_is_refused_with_advice() {
-    let (disk, key) = (SimDisk::new(), master());
+    let disk = SimDisk::new();
+    let key = master();
     let db = options(&disk, Some(&key), 1).open("db").unwrap();
     write(&db, 0..3);
     db.backup("backup").unwrap();
@@ -112,7 +115,8 @@ fn a_database_without_its_master_key_is_refused_with_advice() {
 
 #[test]
 fn a_database_is_encrypted_while_it_is_in_use_and_a_crash_at_any_step_loses_nothing() {
-    let (disk, key) = (SimDisk::new(), master());
+    let disk = SimDisk::new();
+    let key = master();
     let db = options(&disk, None, 1).open("db").unwrap();
     write(&db, 0..20);
     db.backup("backup").unwrap();
@@ -151,7 +155,8 @@ fn a_database_is_encrypted_while_it_is_in_use_and_a_crash_at_any_step_loses_noth
 
 #[test]
 fn a_backup_whose_folder_was_moved_away_and_its_successor_both_have_their_keys() {
-    let (disk, key) = (SimDisk::new(), master());
+    let disk = SimDisk::new();
+    let key = master();
     let db = options(&disk, Some(&key), 1).open("db").unwrap();
     write(&db, 0..10);
     db.backup("backup").unwrap();
@@ -166,11 +171,13 @@ fn a_backup_whose_folder_was_moved_away_and_its_successor_both_have_their_keys()
 
 #[test]
 fn another_master_key_opens_the_database_and_its_next_backup() {
-    let (disk, [first, second]) = (SimDisk::new(), [(); 2].map(|()| master()));
+    let disk = SimDisk::new();
+    let [first, second] = [(); 2].map(|()| master());
     let db = options(&disk, Some(&first), 1).open("db").unwrap();
     write(&db, 0..10);
     db.backup("backup").unwrap();
-    let (keys, dir) = ([first.clone(), second.clone()], Path::new("db"));
+    let keys = [first.clone(), second.clone()];
+    let dir = Path::new("db");
     disk.observe(Some(Arc::new(move |disk, op| {
         let image = disk.crash_image(CrashMode::M3, op.index);
         let opened = keys.iter().enumerate().map(|(number, key)| {
@@ -191,7 +198,8 @@ fn another_master_key_opens_the_database_and_its_next_backup() {
 
 #[test]
 fn a_crash_at_any_step_of_the_first_backup_with_another_master_key_leaves_a_whole_one() {
-    let (disk, texts) = (SimDisk::new(), [(); 2].map(|()| MasterKey::generate()));
+    let disk = SimDisk::new();
+    let texts = [(); 2].map(|()| MasterKey::generate());
     let both = MasterKey::new(&format!("{} {}", *texts[0], *texts[1]));
     let db = options(&disk, Some(&MasterKey::new(&texts[0])), 1).open("db").unwrap();
     write(&db, 0..10);
@@ -213,7 +221,9 @@ fn a_crash_at_any_step_of_the_first_backup_with_another_master_key_leaves_a_whol
 
 #[test]
 fn an_unreadable_master_key_interrupts_the_encryption_and_disables_no_writes() {
-    let (disk, text, path) = (SimDisk::new(), MasterKey::generate(), Path::new("key"));
+    let disk = SimDisk::new();
+    let text = MasterKey::generate();
+    let path = Path::new("key");
     let db = options(&disk, None, 1).open("db").unwrap();
     write(&db, 0..5);
     db.close().unwrap();

@@ -89,7 +89,8 @@ impl Eraser<'_> {
         let now_us = self.confirmed_us()?;
         let clock_at = Timestamp::from_micros(now_us).to_string();
         shard.clock().confirm()?;
-        let (state, before) = (shard.snapshot(), shard.trace.total());
+        let state = shard.snapshot();
+        let before = shard.trace.total();
         shard.purges.run_round(&act)?;
         let after = shard.trace.total();
         drop(act);

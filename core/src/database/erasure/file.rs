@@ -130,7 +130,8 @@ impl Eraser<'_> {
             |all: &Positions| all.iter().filter(|seq| !view.collection.is_erased(*seq)).count();
         applied.records += positions.count() - kept(&positions) as u64;
         let name = &view.descriptor.name;
-        let (doubted, postponed) = (kept(&due.doubted), kept(&due.postponed));
+        let doubted = kept(&due.doubted);
+        let postponed = kept(&due.postponed);
         if doubted > 0 {
             applied.not_applied.push(format!(
                 "{name}: {doubted} listed records were restored, because a rule in the backup protects them, and the file \
@@ -155,7 +156,8 @@ impl Eraser<'_> {
 }
 
 fn list(view: &View) -> Result<ListedCollection> {
-    let (collection, status) = (&view.collection, view.descriptor.status);
+    let collection = &view.collection;
+    let status = view.descriptor.status;
     let is_purged = status == Status::Purged;
     let mut runs = Vec::new();
     if is_purged {
@@ -174,7 +176,8 @@ fn list(view: &View) -> Result<ListedCollection> {
         }
     }
     let postponed = if is_purged { Positions::default() } else { postponed_positions(view)? };
-    let (ledger, erased) = (&collection.ledger, Positions::from_runs(runs));
+    let ledger = &collection.ledger;
+    let erased = Positions::from_runs(runs);
     let blocks = match blocks_of(ledger, &erased) {
         // The status is enough for a restore to name the purge, and the other collections must be listed.
         Err(error)
@@ -197,7 +200,8 @@ fn list(view: &View) -> Result<ListedCollection> {
 }
 
 fn blocks_of(ledger: &Ledger, erased: &Positions) -> Result<Vec<ListedBlock>> {
-    let (mut blocks, mut next) = (Vec::new(), erased.first());
+    let mut blocks = Vec::new();
+    let mut next = erased.first();
     // Records after the last block are in no backup.
     while let Some(seq) = next
         && let Some((header, hash)) = ledger.header_of_seq(seq)?
@@ -258,11 +262,13 @@ impl ErasureFile {
         applied: &mut AppliedErasures,
     ) -> Result<Due> {
         let Some(listed) = self.listed(descriptor.id) else { return Ok(Due::default()) };
-        let (name, mut other_blocks) = (&descriptor.name, 0);
+        let name = &descriptor.name;
+        let mut other_blocks = 0;
         let mut find = |blocks| {
             with_documents(blocks, descriptor, (ledger, is_lost), end_seq, &mut other_blocks)
         };
-        let (erased, mut postponed) = (find(&listed.blocks[..])?, find(&listed.postponed[..])?);
+        let erased = find(&listed.blocks[..])?;
+        let mut postponed = find(&listed.postponed[..])?;
         postponed.remove(&erased);
         if other_blocks > 0 {
             applied.not_applied.push(format!(
@@ -331,7 +337,9 @@ fn with_documents(
     end_seq: u64,
     other_blocks: &mut u64,
 ) -> Result<Positions> {
-    let (mut due, mut earlier, mut reader) = (Positions::default(), Vec::new(), ledger.reader());
+    let mut due = Positions::default();
+    let mut earlier = Vec::new();
+    let mut reader = ledger.reader();
     // Returns false after the end.
     let mut add = |block: &ListedBlock| -> Result<bool> {
         let found = ledger.header(block.id)?;

@@ -53,8 +53,8 @@ impl Eraser<'_> {
                 .filter(|key| !plain(key).is_empty())
                 .try_for_each(|key| Subject::new(key)?.check_reason(&options.reason))?;
         }
-        let (chosen, reason) =
-            (Chosen::Revisions(options.revisions), &requested_reason(&options.reason));
+        let chosen = Chosen::Revisions(options.revisions);
+        let reason = &requested_reason(&options.reason);
         let logged =
             transaction::erase(self.shard, self.locks, &view, keys, chosen, reason, caller);
         let logged = match logged {
@@ -139,7 +139,8 @@ mod tests;
 
 /// Returns `corrupt` if an operator has put back a file or an object from before the erasure of these keys.
 fn check_not_returned(view: &View, keys: &[&str]) -> Result<()> {
-    let (collection, mut seqs) = (&view.collection, Vec::new());
+    let collection = &view.collection;
+    let mut seqs = Vec::new();
     for key in keys {
         let revisions = view.revisions(key.as_bytes())?.into_iter();
         seqs.extend(revisions.filter(|it| collection.is_erased(it.seq)).map(|it| (it.seq, it.seq)));

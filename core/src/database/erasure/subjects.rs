@@ -49,7 +49,8 @@ impl Eraser<'_> {
     ) -> Result<SubjectReport> {
         self.scope.check_writable()?;
         check_reason(reason)?;
-        let (searched, is_revised) = (RefCell::new(Vec::new()), Cell::new(false));
+        let searched = RefCell::new(Vec::new());
+        let is_revised = Cell::new(false);
         let reason = &requested_reason(reason);
         let erase = |view: &View, found: &Found| {
             self.erase_found(view, found, reason, actor)?;
@@ -110,7 +111,8 @@ impl Eraser<'_> {
         // A cancelled erasure must not find what its caller has written since.
         crate::host::suspension::check_wanted()?;
         let (marked, not_searched) = self.marked_collections(&state, query)?;
-        let (reason_text, on) = (reason.to_owned(), query.on.to_vec());
+        let reason_text = reason.to_owned();
+        let on = query.on.to_vec();
         let mut report = SubjectReport {
             reason: reason_text,
             not_searched,
@@ -163,7 +165,8 @@ impl Eraser<'_> {
         let keys: Vec<&str> = found.keys.iter().map(String::as_str).collect();
         for keys in keys.chunks(KEYS_AT_ONCE) {
             let caller = Caller { actor: actor.clone(), ..Caller::default() };
-            let (chosen, locks) = (Chosen::Matching(&found.positions), self.locks);
+            let chosen = Chosen::Matching(&found.positions);
+            let locks = self.locks;
             transaction::erase(self.shard, locks, view, keys, chosen, reason, caller)?;
         }
         let kept: Vec<u64> =
@@ -207,7 +210,8 @@ impl Eraser<'_> {
 
 /// The erasures of a collection that name `reason`, and the positions that they have erased.
 fn erasures_for(view: &View, reason: &str) -> Result<(Vec<ErasureEntry>, Positions)> {
-    let (mut entries, mut positions) = (Vec::new(), Positions::default());
+    let mut entries = Vec::new();
+    let mut positions = Positions::default();
     for leaf in &view.collection.erasures.load_full().leaves {
         let erasure = view.collection.erasure_at(leaf.seq)?;
         if erasure.reason == reason {

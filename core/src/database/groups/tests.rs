@@ -76,7 +76,8 @@ fn a_receipt_of_another_group_is_valid_under_the_key_of_the_database() {
 fn no_two_logs_of_a_database_have_one_origin() {
     let dir = tempfile::tempdir().unwrap();
     let db = open(dir.path());
-    let (third, fourth) = (group(&db, 3), group(&db, 4));
+    let third = group(&db, 3);
+    let fourth = group(&db, 4);
     let origin = |db: &Db, name: &str| db.collection(name).origin().unwrap();
     let systems =
         [origin(&db, "_system"), origin(&third, "_system.3"), origin(&fourth, "_system.4")];

@@ -57,7 +57,8 @@ pub fn check_takeover(options: &Options, dir: &Path) -> Result<()> {
     if options.participant != Participant::Program || !matches!(options.keys, KeySource::Folder) {
         return Ok(());
     }
-    let (files, folder) = (plain_files(options), key_folder(dir));
+    let files = plain_files(options);
+    let folder = key_folder(dir);
     let keys = list_found(files, &folder)?;
     for key in keys.iter().filter(|key| key.name.ends_with(".key")) {
         let path = folder.join(&key.name);

@@ -62,7 +62,8 @@ fn times_that_agree_within_a_minute_are_not_reported() {
 
 #[test]
 fn an_open_database_does_not_follow_a_jump_of_the_clock() {
-    let (dir, clock) = (tempfile::tempdir().unwrap(), SimClock::new(NOW_US));
+    let dir = tempfile::tempdir().unwrap();
+    let clock = SimClock::new(NOW_US);
     let db = options(&clock).open(dir.path().join("db")).unwrap();
     db.create_collection("events", CollectionOptions::new()).unwrap();
     let mut last_us = insert(&db, "before");
@@ -86,7 +87,8 @@ fn an_open_database_does_not_follow_a_jump_of_the_clock() {
 
 #[test]
 fn a_write_with_a_wrong_clock_is_reported_until_a_restore_leaves_it_out() {
-    let (dir, clock) = (tempfile::tempdir().unwrap(), SimClock::new(NOW_US));
+    let dir = tempfile::tempdir().unwrap();
+    let clock = SimClock::new(NOW_US);
     let path = dir.path().join("db");
     let open = || options(&clock).open(&path).unwrap();
     let db = open();
@@ -142,7 +144,8 @@ fn a_write_with_a_wrong_clock_is_reported_until_a_restore_leaves_it_out() {
 
 #[test]
 fn verify_hashes_the_records_that_a_killed_writer_left_in_the_log() {
-    let (dir, clock) = (tempfile::tempdir().unwrap(), SimClock::new(NOW_US));
+    let dir = tempfile::tempdir().unwrap();
+    let clock = SimClock::new(NOW_US);
     let db = options(&clock).open(dir.path().join("db")).unwrap();
     let events = db.create_collection("events", CollectionOptions::new()).unwrap();
     events.insert_many((0..1500).map(|n| (format!("{n:04}"), doc! { "n": n }))).unwrap();
@@ -165,7 +168,8 @@ fn verify_hashes_the_records_that_a_killed_writer_left_in_the_log() {
 
 #[test]
 fn a_damaged_last_write_is_cut_off_with_a_warning_that_names_its_place() {
-    let (dir, clock) = (tempfile::tempdir().unwrap(), SimClock::new(NOW_US));
+    let dir = tempfile::tempdir().unwrap();
+    let clock = SimClock::new(NOW_US);
     let db = options(&clock).open(dir.path().join("db")).unwrap();
     db.create_collection("events", CollectionOptions::new()).unwrap();
     insert(&db, "kept");

@@ -96,7 +96,8 @@ impl Prover<'_> {
         let note = self.with_replacement(self.below_cosigned(proven)?)?.note;
         let mut head = head(&view, &stated, request, note.signed.size)?;
         head.checkpoint.clone_from(&note.text);
-        let (collection, map) = (&view.collection, head.map as usize);
+        let collection = &view.collection;
+        let map = head.map as usize;
         let types = types_line(&request.question, &stated.statement.maps[map], &stated.runs[map])?;
         let mut lines = Vec::from_iter(types);
         if let Some((seq, _)) = &stated.facts {
@@ -190,7 +191,8 @@ impl Prover<'_> {
         head: &Head,
         (size, from): (u64, Option<Bound>),
     ) -> Result<Piece> {
-        let (collection, ledger) = (&view.collection, &view.collection.ledger);
+        let collection = &view.collection;
+        let ledger = &view.collection.ledger;
         stated.note_use(&self.shard.env);
         let root = root_at(&ledger.tiles(), size)?;
         let checkpoint = Checkpoint { origin: String::new(), size, root, extensions: Vec::new() };
@@ -223,7 +225,8 @@ impl Prover<'_> {
         let page = prover.page(checker.rest())?;
         checker.page(&page).map_err(own)?;
         let cursor = (!checker.is_complete()).then(|| {
-            let (mut bytes, next) = (Vec::new(), checker.rest().start.clone());
+            let mut bytes = Vec::new();
+            let next = checker.rest().start.clone();
             (stated.seq, size, next.bytes, next.seq).put(&mut bytes);
             URL_SAFE_NO_PAD.encode(bytes)
         });
@@ -245,7 +248,8 @@ fn date_of(view: &View, as_of_seq: u64, size: u64) -> Result<NoteSignature> {
 
 /// The head for a checkpoint of `size` leaves, without its note.
 fn head(view: &View, stated: &Stated, request: &AnswerRequest<'_>, size: u64) -> Result<Head> {
-    let (collection, end) = (&view.collection, stated.statement.end);
+    let collection = &view.collection;
+    let end = stated.statement.end;
     let maps = stated.statement.maps.iter().map(|map| (&map.definition, &map.kinds[..]));
     let map = request.choose(maps)?.ok_or_else(|| {
         Error::new(
@@ -308,7 +312,8 @@ impl AnswerRequest<'_> {
 
     /// Refuses a question that no map of the collection answers, before a statement is made for it.
     fn check(&self, descriptor: &Descriptor) -> Result<()> {
-        let (name, filter) = (&descriptor.name, self.question.filter.try_to_object()?);
+        let name = &descriptor.name;
+        let filter = self.question.filter.try_to_object()?;
         self.question.check()?;
         if self.sum.is_some() && self.question.form != Form::Totals {
             return Err(Error::invalid("a sum is a part of totals; ask for these"));

@@ -113,7 +113,8 @@ impl Prover<'_> {
         else {
             return Ok(None);
         };
-        let (parsed, newest) = (Note::parse(&cosigned.text)?, Note::parse(&newest.text)?);
+        let parsed = Note::parse(&cosigned.text)?;
+        let newest = Note::parse(&newest.text)?;
         let has = |name: &str, id: u32| {
             parsed.signatures().iter().any(|line| line.name == name && line.key_id == id)
         };

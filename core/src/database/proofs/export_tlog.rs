@@ -131,7 +131,8 @@ impl ExportedLog<'_> {
         let Some(note) = folder::read_checkpoint(vfs, dir)? else { return Ok(()) };
         let place = dir.display();
         let held = read_checkpoint(&note).map_err(|error| error.note(format!("in {place}")))?;
-        let (origin, size) = (&self.checkpoint.origin, self.checkpoint.size);
+        let origin = &self.checkpoint.origin;
+        let size = self.checkpoint.size;
         if held.origin != *origin {
             let detail = format!("{place} holds the log {:?}, not {origin:?}", held.origin);
             return Err(Error::invalid(detail));
@@ -177,7 +178,8 @@ impl ExportedLog<'_> {
         let mut leaves = self.ledger.iter(0, true).for_hashing();
         let mut tree = Frontier::new();
         let mut levels: [Vec<Hash>; LEVELS] = Default::default();
-        let (mut encoded, mut hashes) = (LeafBatch::default(), Vec::new());
+        let mut encoded = LeafBatch::default();
+        let mut hashes = Vec::new();
         let mut bundle = Vec::new();
         while tree.size() < size {
             supervision::check()?;

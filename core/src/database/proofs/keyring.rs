@@ -274,7 +274,8 @@ impl Keyring {
         // A second revocation would contradict the first one.
         if pairs[at].revocation.is_none() {
             let notes = revocations(&pairs[at].log, sizes, &*secrets.log)?;
-            let (pair, mut notes) = (&mut pairs[at], notes.into_iter());
+            let pair = &mut pairs[at];
+            let mut notes = notes.into_iter();
             pair.revocation = notes.next();
             pair.more_revocations = notes.collect();
             // `VerifierKeys` would refuse more lines.

@@ -189,7 +189,8 @@ impl Prover<'_> {
         if self.shard.env.durability == Durability::None {
             return Err(unsigned_mode());
         }
-        let (collection, clock) = (&view.collection, &self.shard.env.host.clock);
+        let collection = &view.collection;
+        let clock = &self.shard.env.host.clock;
         // Several proofs wait for one signature.
         supervision::rest();
         let mut last_us = collection.proof_turn.lock();
@@ -277,7 +278,8 @@ impl Prover<'_> {
         held: &Checkpoint,
     ) -> Result<proof::ConsistencyProof> {
         let origin = self.keys.origin(view)?;
-        let (held_log, own_log) = (LogName::of(&held.origin), LogName::of(&origin));
+        let held_log = LogName::of(&held.origin);
+        let own_log = LogName::of(&origin);
         if held_log.name != own_log.name {
             let detail =
                 format!("the checkpoint in `since` is of {:?}, not of {origin:?}", held.origin);
@@ -360,7 +362,9 @@ impl Prover<'_> {
         let subject = key.map_or_else(|| issuer.clone(), |key| String::from_utf8_lossy(key).into());
         let claims = CoseClaims { issuer, subject };
         let signed = &proven.note.signed;
-        let (size, index, path) = (signed.size, proven.leaf.seq, proven.path.clone());
+        let size = signed.size;
+        let index = proven.leaf.seq;
+        let path = proven.path.clone();
         let way = CoseProof::Inclusion { size, index, path };
         Ok(CoseReceipt::sign(&*signer, Some(claims), way, &signed.root)?.encode())
     }

@@ -44,7 +44,8 @@ impl Prover<'_> {
         let last_seq = positions.last().copied().unwrap_or(0);
         let proven = Proven::new(view.clone(), view.collection.read(last_seq)?, note)?;
         let note = self.with_replacement(self.below_cosigned(proven)?)?.note;
-        let (size, root) = (note.signed.size, note.signed.root);
+        let size = note.signed.size;
+        let root = note.signed.root;
         let head = Head {
             question: question.clone(),
             map: 0,

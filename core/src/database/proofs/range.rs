@@ -140,7 +140,8 @@ impl ProvenRange {
     /// Waits until readers see all erasure leaves. Their documents disappear a moment earlier, and a client that misses a
     /// document expects the leaf in the next checkpoint. Fails if the collection was dropped, because a purge has no leaf.
     fn wait_for_erasures(&self) -> Result<()> {
-        let (env, collection) = (&self.shard.env, &self.view.collection);
+        let env = &self.shard.env;
+        let collection = &self.view.collection;
         let last = collection.erasures_for_table().leaves.last().map_or(0, |leaf| leaf.seq);
         loop {
             let seen = env.published.seen();

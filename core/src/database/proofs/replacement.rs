@@ -54,7 +54,8 @@ impl<'a> LogHistory<'a> {
 
     /// The line for a checkpoint of `size` leaves.
     fn line(&self, size: u64) -> Result<Option<NoteSignature>> {
-        let (view, incarnation) = (self.view, self.view.descriptor.incarnation());
+        let view = self.view;
+        let incarnation = self.view.descriptor.incarnation();
         let known = *view.collection.beginning.lock();
         let beginning = match known.filter(|(of, _)| *of == incarnation) {
             Some((_, beginning)) => Some(beginning),
@@ -75,7 +76,9 @@ impl<'a> LogHistory<'a> {
 
     /// The names of the logs that this collection had before restores and recoveries, each with the number of its leaves that were kept.
     pub fn earlier_logs(&self) -> Result<Vec<(String, u64)>> {
-        let (view, own, mut logs) = (self.view, &self.view.descriptor, BTreeMap::new());
+        let view = self.view;
+        let own = &self.view.descriptor;
+        let mut logs = BTreeMap::new();
         if own.incarnation() == 1 {
             return Ok(Vec::new());
         }

@@ -87,7 +87,8 @@ impl Timestamps<'_> {
     pub fn keep(&self, name: &str, text: &str, line: &NoteSignature) -> Result<()> {
         self.scope.check_writable()?;
         let view = self.shard.snapshot().by_name(name)?.clone();
-        let (id, checkpoint) = (view.collection.id, Checkpoint::parse_text(text)?);
+        let id = view.collection.id;
+        let checkpoint = Checkpoint::parse_text(text)?;
         if !has_had(&view, &checkpoint)? {
             let detail =
                 format!("{name:?} never had the stamped checkpoint of {} leaves", checkpoint.size);
@@ -96,7 +97,8 @@ impl Timestamps<'_> {
         if self.is_kept(id, &checkpoint)? {
             return Ok(());
         }
-        let (authority, token) = (line.name.clone(), line.signature.clone());
+        let authority = line.name.clone();
+        let token = line.signature.clone();
         let stamp = KeptStamp { text: text.to_owned(), authority, token };
         if Arc::ptr_eq(self.scope.key_shard(), self.shard) {
             return self.record(id, &stamp);
@@ -142,7 +144,8 @@ impl Timestamps<'_> {
         let Some((size, stamp)) = self.stamp_from(&proven.view, proven.leaf.seq + 1, false)? else {
             return Ok(proven);
         };
-        let (signed, mut note) = (proven.note.signed, Note::parse(&proven.note.text)?);
+        let signed = proven.note.signed;
+        let mut note = Note::parse(&proven.note.text)?;
         let KeptStamp { text, authority, token } = stamp;
         let line = match text == note.text() {
             true => timestamp_line(&authority, token)?,
@@ -163,7 +166,8 @@ impl Timestamps<'_> {
         size_min: u64,
         reverse: bool,
     ) -> Result<Option<(u64, KeptStamp)>> {
-        let (id, end) = (view.collection.id, view.collection.ledger.tiles().size() + 1);
+        let id = view.collection.id;
+        let end = view.collection.ledger.tiles().size() + 1;
         let range =
             KeyRange::between(PREFIX, Some(key_of(id, size_min)), Some(key_of(id, end)), reverse);
         let state = self.scope.key_shard().snapshot();

@@ -211,7 +211,8 @@ impl Held {
 
     /// A sentence if a line of the verifier keys accepts that the log `origin` does not continue this checkpoint.
     pub fn waiver(&self, origin: &str, keys: &KnownKeys) -> Option<String> {
-        let (given, own) = (LogName::of(&self.checkpoint.origin), LogName::of(origin));
+        let given = LogName::of(&self.checkpoint.origin);
+        let own = LogName::of(origin);
         let is_accepted = is_other_log(origin, &self.checkpoint.origin)
             && keys.deciding.as_ref().is_some_and(|keys| keys.separates(given, own));
         let what = self.what;

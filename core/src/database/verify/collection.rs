@@ -73,7 +73,8 @@ impl Verification<'_> {
             derived.iter_mut().try_for_each(|check| check.add_leaves(leaves, workers))
         };
         let mut live_tail = false;
-        let (listed_before, mut unlisted) = (report.faults.len(), 0_u64);
+        let listed_before = report.faults.len();
+        let mut unlisted = 0_u64;
         let mut found = |fault: ledger::Fault| {
             // After a crash, the log restores everything beyond the restart point.
             let ours = self.writes_live() || beside_writer || !self.database.is_untouched();
@@ -136,7 +137,8 @@ impl Verification<'_> {
             );
             report.note_not_compared(name, what, true);
         }
-        let (mut entries, mut index_entries) = (0, 0);
+        let mut entries = 0;
+        let mut index_entries = 0;
         if summary.next_block.is_none() {
             self.verify_manifest(view, &mut faults, report)?;
         }
@@ -191,7 +193,8 @@ impl Verification<'_> {
         {
             add_error(name, &collection.dir, error, &mut faults)?;
         }
-        let (mut removals, (gone, gone_bytes)) = (erasures.removals, erasures.gone);
+        let mut removals = erasures.removals;
+        let (gone, gone_bytes) = erasures.gone;
         let asked = (summary.records, self.options.has_evidence());
         if let Err(error) = self.note_drop(now, asked, &mut removals, report) {
             add_error(name, &collection.dir, error, &mut faults)?;
@@ -235,7 +238,8 @@ impl Verification<'_> {
     ) -> Result<()> {
         let Some(tombstone) = &view.descriptor.tombstone else { return Ok(()) };
         let state = self.shard.snapshot();
-        let (mut size, mut purge) = (tombstone.size, None);
+        let mut size = tombstone.size;
+        let mut purge = None;
         for leaf in state.collections[&state.system].history(view.descriptor.key().as_bytes())? {
             if let Slot::Live { body, .. } = leaf.slot {
                 let earlier = Descriptor::from_document(&Document::from_canonical(body)?)?;
@@ -254,7 +258,8 @@ impl Verification<'_> {
             );
         }
         if is_audit {
-            let (name, at) = (&view.descriptor.name, Timestamp::from_micros(tombstone.dropped_us));
+            let name = &view.descriptor.name;
+            let at = Timestamp::from_micros(tombstone.dropped_us);
             let purged = if purge.is_some() { ", and its documents were purged" } else { "" };
             let text = format!("the collection {name:?} was dropped at {at}{purged}");
             report.assessment.mention("drops", Standing::Open, text);
@@ -278,7 +283,8 @@ fn note_limits(
     report: &mut VerifyReport,
 ) {
     let name = &view.descriptor.name;
-    let (from_block, from_seq) = (scope.from_block, summary.from_seq);
+    let from_block = scope.from_block;
+    let from_seq = summary.from_seq;
     if from_seq > 0 {
         report.not_checked.push(format!(
             "{name}: blocks 0 to {} (leaves 0 to {}) were not read, so their hashes were taken \

@@ -115,8 +115,8 @@ impl ErasureCheck {
                 let now = collection.erasures.load_full();
                 self.max_days = view.descriptor.settings.retain_max_days;
                 for leaf in now.leaves.iter().filter(|leaf| leaf.seq >= summary.leaves) {
-                    let (erasure, stored) =
-                        (collection.erasure_at(leaf.seq)?, collection.read_leaf(leaf.seq)?);
+                    let erasure = collection.erasure_at(leaf.seq)?;
+                    let stored = collection.read_leaf(leaf.seq)?;
                     self.named.add(&erasure.positions);
                     self.summarize(&erasure, &stored);
                 }
@@ -151,7 +151,9 @@ impl ErasureCheck {
 /// some seconds after an erasure.
 pub(in crate::database) fn unremoved(view: &View) -> Option<String> {
     let leaves = view.unremoved_erasures();
-    let (name, count, first) = (&view.descriptor.name, leaves.len(), leaves.first()?);
+    let name = &view.descriptor.name;
+    let count = leaves.len();
+    let first = leaves.first()?;
     Some(format!(
         "{name}: erased documents may still be in the files (waiting erasures: {count}, the first at seq {first}). A \
          server removes them within seconds, and so does the next command that writes, such as `blockdb seal {name}`. \

@@ -25,7 +25,8 @@ impl Held {
             self.note_waiver(&why, report);
             return None;
         }
-        let (size, root) = (self.checkpoint.size, self.checkpoint.root);
+        let size = self.checkpoint.size;
+        let root = self.checkpoint.root;
         let promise = Promise::new(self.what, self.argument.into(), size, root);
         Some(Promise { of_other_log: self.other_history(&origin), is_given: true, ..promise })
     }
@@ -38,7 +39,8 @@ impl Held {
         report: &mut VerifyReport,
     ) -> Result<()> {
         let Some((seq, leaf)) = &self.leaf else { return Ok(()) };
-        let (name, collection) = (&view.descriptor.name, &view.collection);
+        let name = &view.descriptor.name;
+        let collection = &view.collection;
         let mut fault = |what: &str| faults.push(Fault { seq: Some(*seq), ..self.fault(what) });
         if *seq >= view.end_seq {
             fault("the log ends before the record of the receipt: it was rolled back");
@@ -86,7 +88,8 @@ impl Verification<'_> {
         if log_name.split('~').next() != Some(&view.descriptor.name) {
             return Ok(false);
         }
-        let (state, own) = (self.shard.snapshot(), &view.descriptor);
+        let state = self.shard.snapshot();
+        let own = &view.descriptor;
         if has_recorded_log(&state, own, log_name)? {
             return Ok(true);
         }
@@ -113,9 +116,10 @@ impl Verification<'_> {
         keys: &KnownKeys,
         report: &mut VerifyReport,
     ) -> Result<Option<CollectionId>> {
-        let (state, origin) = (self.shard.snapshot(), &held.checkpoint.origin);
-        let (system, live) =
-            (&state.collections[&state.system], state.by_name(held.collection()).ok());
+        let state = self.shard.snapshot();
+        let origin = &held.checkpoint.origin;
+        let system = &state.collections[&state.system];
+        let live = state.by_name(held.collection()).ok();
         let is_ended = |view: &&View| {
             view.descriptor.name == held.collection()
                 && view.descriptor.status.is_own()
@@ -145,7 +149,8 @@ impl Verification<'_> {
         match (found, successor.filter(|(_, own)| is_other_log(own, origin))) {
             // The dropped log can be intact, but readers of that name get another history.
             (Some(id), Some((live, own))) if id != live => {
-                let (earlier, later) = (LogName::of(origin), LogName::of(&own));
+                let earlier = LogName::of(origin);
+                let later = LogName::of(&own);
                 if !keys.deciding.as_ref().is_some_and(|keys| keys.separates(earlier, later)) {
                     let error = second_history(&held.checkpoint, &own);
                     report

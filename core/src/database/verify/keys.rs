@@ -153,7 +153,8 @@ impl Verification<'_> {
         if self.database.parent.is_some() {
             return Ok(());
         }
-        let (vfs, dir) = (&*self.shard.env.host.vfs, &self.shard.env.dir);
+        let vfs = &*self.shard.env.host.vfs;
+        let dir = &self.shard.env.dir;
         let folder = keyring::key_folder(dir);
         // No folder: the secrets are stored elsewhere.
         let Ok(entries) = vfs.list(&folder) else { return Ok(()) };

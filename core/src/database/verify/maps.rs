@@ -63,7 +63,9 @@ impl MapCheck {
         report: &mut VerifyReport,
     ) -> Result<()> {
         let name = log.name;
-        let (mut notes, mut later, mut ended) = (Vec::new(), 0, None);
+        let mut notes = Vec::new();
+        let mut later = 0;
+        let mut ended = None;
         let mut check = || {
             if let Some(runs) = log.runs {
                 for error in runs.check(options)? {
@@ -164,7 +166,8 @@ impl MapCheck {
             audit.is_erased = log.is_erased;
             audit.run(&is_wanted)
         })?;
-        let (mut unchecked, mut unaudited) = (Vec::new(), None);
+        let mut unchecked = Vec::new();
+        let mut unaudited = None;
         let vouches = |finding: &Finding| match (finding, expected) {
             (Finding::Right(right), Some(it)) => right.vouches_for(&it.claim),
             _ => false,
@@ -213,7 +216,8 @@ fn compare(
     wrong: &mut dyn FnMut(u64, String),
     notes: &mut Vec<String>,
 ) -> Result<Option<(String, Vec<u64>)>> {
-    let (found, claim) = (expected.compare(log.ledger, cancel)?, &expected.claim);
+    let found = expected.compare(log.ledger, cancel)?;
+    let claim = &expected.claim;
     for (seqs, what) in
         [(&found.omitted, "leaves out"), (&found.replaced, "shows as current the replaced")]
     {

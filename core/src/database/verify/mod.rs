@@ -169,7 +169,8 @@ impl<'a> Verification<'a> {
         topics: &mut Topics,
         progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<VerifyReport> {
-        let (clock, options) = (&self.shard.env.host.clock, self.options);
+        let clock = &self.shard.env.host.clock;
+        let options = self.options;
         let begun_us = clock.monotonic_us();
         let mut report = VerifyReport::default();
         self.note_opening(&mut report);

@@ -94,7 +94,8 @@ impl Verification<'_> {
         }
         let ledger = &view.collection.ledger;
         // Times never decrease, so a binary search finds the first block after the jump.
-        let (mut right, mut end) = (0, ledger.position().blocks);
+        let mut right = 0;
+        let mut end = ledger.position().blocks;
         while right < end {
             let middle = right + (end - right) / 2;
             match ledger.header(middle)? {

@@ -70,7 +70,8 @@ impl Verification<'_> {
             }
             // A worker may have rebuilt a damaged file meanwhile.
             let damages = self.shard.env.pool.damages().list();
-            let (before, now) = (files_of(&report.faults), files_of(&again.faults));
+            let before = files_of(&report.faults);
+            let now = files_of(&again.faults);
             let was_rebuilt = |fault: &&Fault| {
                 damages.iter().any(|damage| damage.is_repaired && damage.file == fault.file)
                     && !now.contains(&fault.file)

@@ -35,7 +35,8 @@ pub struct Fault {
 impl Fault {
     /// A fault of a whole file that belongs to no collection.
     pub(crate) fn new(file: impl Into<PathBuf>, what: impl Into<String>) -> Self {
-        let (file, what) = (file.into(), what.into());
+        let file = file.into();
+        let what = what.into();
         Fault { file, offset: None, collection: None, block: None, seq: None, what, reason: None }
     }
 

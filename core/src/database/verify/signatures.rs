@@ -190,7 +190,9 @@ impl Verification<'_> {
         }
         if let Some(tombstone) = &view.descriptor.tombstone {
             let file = state.collections[&state.system].collection.dir.clone();
-            let (what, size, root) = ("the record of its drop", tombstone.size, tombstone.root);
+            let what = "the record of its drop";
+            let size = tombstone.size;
+            let root = tombstone.root;
             check.promises.push(Promise::new(what, file, size, root));
         }
         check.promises.extend(self.cosigned_promise(view, keys, faults, report)?);
@@ -466,7 +468,8 @@ impl<'a> Roots<'a> {
     /// The root of leaves that were not read, taken from the tiles. It is accepted only with a
     /// consistency proof to the tree at which reading started.
     fn believed(&self, size: u64) -> Result<Option<Hash>> {
-        let (tiles, from) = (self.view.collection.ledger.tiles(), self.summary.from_seq);
+        let tiles = self.view.collection.ledger.tiles();
+        let from = self.summary.from_seq;
         let root = proof::root_at(&tiles, size)?;
         if size > 0 {
             let whole = proof::root_at(&tiles, from)?;
@@ -482,9 +485,11 @@ impl<'a> Roots<'a> {
 /// The roots at the ends of sealed blocks that are only in the log. `edge` is the frontier at the
 /// end of the ledger.
 fn roots_of_replayed(view: &View, mut edge: Frontier) -> Result<Vec<(u64, Hash)>> {
-    let (open, collection) = (&view.collection, view.collection.id.0);
+    let open = &view.collection;
+    let collection = view.collection.id.0;
     let position = open.ledger.position();
-    let (mut id, mut previous_hash) = (position.blocks, position.head);
+    let mut id = position.blocks;
+    let mut previous_hash = position.head;
     let mut roots = Vec::new();
     for job in open.sealing.lock().iter().filter(|job| job.first_seq >= position.end_seq) {
         if edge.size() != job.first_seq {

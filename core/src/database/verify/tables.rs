@@ -158,7 +158,8 @@ impl<'v> KeyCheck<'v> {
     pub fn new(view: &'v View, watermark_seq: u64) -> Self {
         let collection = &view.collection;
         let erasures = collection.has_personal_keys.then(|| collection.erasures.load_full());
-        let (tables, expected) = (collection.tables.load_full(), Fingerprint::default());
+        let tables = collection.tables.load_full();
+        let expected = Fingerprint::default();
         KeyCheck { view, tables, watermark_seq, expected, erasures, misplaced: Vec::new() }
     }
 
@@ -286,7 +287,8 @@ fn name_faults<R: Rules>(
         return Ok(());
     }
     let before = faults.len();
-    let (mut has_damaged_leaf, mut is_explained) = (false, false);
+    let mut has_damaged_leaf = false;
+    let mut is_explained = false;
     for table in tables.tables() {
         table.verify(&mut |entry| {
             if faults.len() - before >= ENTRY_FAULTS_MAX || !rules.is_of_record(&entry) {
@@ -299,7 +301,8 @@ fn name_faults<R: Rules>(
                 Ok(true) => {}
                 // The sequence number names the record. Its key would show data to callers that may only verify.
                 Ok(false) => {
-                    let (path, what) = (table.path(), R::WRONG.to_owned());
+                    let path = table.path();
+                    let what = R::WRONG.to_owned();
                     faults.push(Fault::of_file(view, path, Some(entry.seq), what));
                 }
             }

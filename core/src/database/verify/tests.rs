@@ -17,7 +17,8 @@ use crate::{Options, doc};
 fn the_files_of_a_collection_that_has_moved_away_are_not_listed_as_damaged() {
     let host = Host::simulated(Arc::new(SimDisk::new()), SimClock::new(0), 1);
     let db = Options::new().host(host).open("/db").unwrap();
-    let (database, shard) = (db.database(), &db.database().shard);
+    let database = db.database();
+    let shard = &db.database().shard;
     let [kept, moved] = ["kept", "moved"].map(|name| {
         db.create_collection(name, Default::default()).unwrap().insert(doc! {}).unwrap();
         shard.snapshot().by_name(name).unwrap().clone()
@@ -56,7 +57,8 @@ fn a_checkpoint_of_a_lost_collection_is_a_fault_but_no_damage() {
     let first = open(&disk, 1);
     first.verifier_key().unwrap();
     first.close().unwrap();
-    let (older, newer) = (open(&disk.process_crash_image(), 2), open(&disk, 3));
+    let older = open(&disk.process_crash_image(), 2);
+    let newer = open(&disk, 3);
     let lost = newer.create_collection("lost", Default::default()).unwrap();
     let options = VerifyOptions { against: Some(lost.checkpoint().unwrap()), ..Default::default() };
     let report = older.database().verify(&options, &|_, _| {}).unwrap();
@@ -77,7 +79,8 @@ fn a_checkpoint_that_contradicts_a_log_is_a_fault_but_no_damage() {
     let first = open(&disk, 1);
     first.create_collection("a", Default::default()).unwrap().checkpoint().unwrap();
     first.close().unwrap();
-    let (older, newer) = (open(&disk.process_crash_image(), 2), open(&disk, 3));
+    let older = open(&disk.process_crash_image(), 2);
+    let newer = open(&disk, 3);
     newer.collection("a").insert(doc! {}).unwrap();
     let against = Some(newer.collection("a").checkpoint().unwrap());
     let options = VerifyOptions { against, ..Default::default() };

@@ -99,7 +99,8 @@ impl Archive {
 
     /// Stores the changes that `change` makes, if there are any. Returns the new content.
     pub(super) fn change_claims(&self, change: impl FnOnce(&mut Claims)) -> Result<Claims> {
-        let (mut known, path) = (self.claims.lock(), self.dir.join(CLAIMS_FILE));
+        let mut known = self.claims.lock();
+        let path = self.dir.join(CLAIMS_FILE);
         if known.is_none() {
             let damaged = || Claims { was_damaged: true, ..Claims::default() };
             let read = match read_found(&*self.vfs, &path, FILE_BYTES_MAX) {

@@ -24,7 +24,8 @@ impl Archive {
         if forgets == Some((place.address(), &folder)) {
             return Ok(false);
         }
-        let (_turn, own) = (self.ownership.renewed_us.lock(), self.fingerprint()?.0);
+        let _turn = self.ownership.renewed_us.lock();
+        let own = self.fingerprint()?.0;
         let is_former = |it: &Claim| it.address != place.address();
         for _ in 0..ATTEMPTS_MAX {
             let marker = Marker::read(&place, &folder)?.filter(|it| it.owners.contains_key(&own));

@@ -89,7 +89,8 @@ pub fn test_store(store: &dyn ObjectStore, folder: &str, probe: &str) -> Result<
     let first = Bytes::from_static(b"first");
     store.create(&name, first.clone())?;
     store.create(&name, Bytes::from_static(b"second"))?;
-    let (found, was_listed) = (store.read(&name, None)?, is_listed()?);
+    let found = store.read(&name, None)?;
+    let was_listed = is_listed()?;
     store.delete(&name).map_err(|error| {
         error.note("erasures must delete objects, so an archive cannot have object lock")
     })?;

@@ -233,13 +233,14 @@ impl Archive {
     /// The place at `address`. One that the settings named earlier is reached as it was then.
     pub(crate) fn place(&self, address: &str) -> Arc<Place> {
         let open = || {
-            let (mut settings, mut plain) = (self.settings.clone(), address);
+            let mut settings = self.settings.clone();
+            let mut plain = address;
             let claims = (settings.place != address).then(|| self.claims()).transpose();
             let mut all = claims.iter().flatten().flat_map(|it| &it.claims);
             if let Some(claim) = all.find(|it| it.address == address) {
                 plain = address.strip_suffix(&claim.service()).unwrap_or(address);
-                (settings.endpoint, settings.region) =
-                    (claim.endpoint.clone(), claim.region.clone());
+                settings.endpoint = claim.endpoint.clone();
+                settings.region = claim.region.clone();
             }
             let store = claims.and_then(|_| match &self.stores {
                 Some(stores) => stores.open(plain, &settings),
@@ -295,7 +296,9 @@ impl Archive {
 
     /// Creates [`SPARE_FILE`] if it is missing and the disk has space for it.
     pub(crate) fn keep_spare(&self) -> Result<()> {
-        let (_turn, vfs, path) = (self.spare.lock(), &*self.vfs, self.dir.join(SPARE_FILE));
+        let _turn = self.spare.lock();
+        let vfs = &*self.vfs;
+        let path = self.dir.join(SPARE_FILE);
         if found(vfs.open(&path, super::Access::Read)).during("open", &path)?.is_some() {
             return Ok(());
         }

@@ -146,13 +146,14 @@ impl Archive {
 
     /// Checks that segments can move to the place of the settings. A good result holds for some time.
     pub(crate) fn check_place(&self) -> Result<()> {
-        let (mut checked_us, now_us) =
-            (self.ownership.checked_us.lock(), self.clock.monotonic_us());
+        let mut checked_us = self.ownership.checked_us.lock();
+        let now_us = self.clock.monotonic_us();
         if checked_us.is_some_and(|at_us| now_us < at_us + CHECK_US) {
             return Ok(());
         }
         // After a failure, the place is tested again.
-        let (is_tested, folder) = (checked_us.take().is_some(), self.own_folder());
+        let is_tested = checked_us.take().is_some();
+        let folder = self.own_folder();
         if let Some(place) = self.own_place() {
             self.check_outside(&place)?;
             self.claim(&place, &folder, false)?;
@@ -184,13 +185,15 @@ impl Archive {
 
     /// What this node tells the others. This sends no request.
     pub fn report(&self) -> Result<NodeReport> {
-        let (fingerprint, master) = (self.fingerprint()?.0, self.master()?.map(|(id, _)| id));
+        let fingerprint = self.fingerprint()?.0;
+        let master = self.master()?.map(|(id, _)| id);
         let mut seen = self.ownership.seen.lock().clone();
         // Only an erasure reads the marker of a former place.
         for claim in
             self.claims()?.claims.into_iter().filter(|it| it.address != self.settings.place)
         {
-            let (term, is_owner) = (claim.term, claim.fingerprint == fingerprint);
+            let term = claim.term;
+            let is_owner = claim.fingerprint == fingerprint;
             let key = key(&self.place(&claim.address), &claim.folder);
             seen.entry(key).or_insert(Seen { id: claim.id, term, is_owner });
         }
@@ -235,7 +238,8 @@ impl Archive {
     /// Returns when the marker names this folder with a recent token.
     fn claim(&self, place: &Place, folder: &str, takes_over: bool) -> Result<()> {
         let mut renewed_us = self.ownership.renewed_us.lock();
-        let (key, mut written) = (key(place, folder), None);
+        let key = key(place, folder);
+        let mut written = None;
         let (fingerprint, born_us) = self.fingerprint()?;
         self.prepare(place)?;
         for _ in 0..ATTEMPTS_MAX {
@@ -300,7 +304,8 @@ impl Archive {
         marker: Option<&Marker>,
         (fingerprint, born_us, has_owned): (&str, Option<i64>, bool),
     ) -> Result<Standing> {
-        let (identity, claims) = (self.identity(), self.claims()?);
+        let identity = self.identity();
+        let claims = self.claims()?;
         let own = Evidence {
             fingerprint,
             incarnation: identity.incarnation,
@@ -326,7 +331,8 @@ impl Archive {
     fn successor(&self, marker: Option<&Marker>) -> Marker {
         let first = || Marker { id: self.new_token(), term: 1, ..Marker::default() };
         let marker = marker.cloned().unwrap_or_else(first);
-        let (incarnation, time_us) = (self.identity().incarnation, self.clock.wall_us());
+        let incarnation = self.identity().incarnation;
+        let time_us = self.clock.wall_us();
         Marker { number: marker.number + 1, incarnation, time_us, ..marker }
     }
 
@@ -354,8 +360,10 @@ impl Archive {
         let endpoint =
             self.stores.as_ref().map(|it| it.service(place.endpoint())).unwrap_or_default();
         let region = place.region().to_owned();
-        let (address, fingerprint) = (place.address().to_owned(), self.fingerprint()?.0);
-        let (folder, tokens) = (folder.to_owned(), tokens.to_vec());
+        let address = place.address().to_owned();
+        let fingerprint = self.fingerprint()?.0;
+        let folder = folder.to_owned();
+        let tokens = tokens.to_vec();
         let stored = self.change_claims(|claims| {
             claims.has_claimed = true;
             claims.remove(&address, &folder);

@@ -72,8 +72,10 @@ impl Place {
         store: Result<Arc<dyn ObjectStore>>,
         clock: Arc<dyn Clock>,
     ) -> Place {
-        let (is_prepared, outage) = (AtomicBool::new(false), Mutex::default());
-        let (address, refused) = (address.to_owned(), Mutex::default());
+        let is_prepared = AtomicBool::new(false);
+        let outage = Mutex::default();
+        let address = address.to_owned();
+        let refused = Mutex::default();
         Place { address, settings, store, clock, is_prepared, outage, refused }
     }
 

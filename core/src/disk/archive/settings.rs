@@ -120,7 +120,8 @@ mod tests {
     use crate::disk::simulated::SimDisk;
 
     fn loaded(bytes: &[u8]) -> Result<ArchiveSettings> {
-        let (disk, dir) = (SimDisk::new(), Path::new("db"));
+        let disk = SimDisk::new();
+        let dir = Path::new("db");
         disk.create_dir(dir).unwrap();
         replace_file(&disk, &dir.join(SETTINGS_FILE), bytes).unwrap();
         ArchiveSettings::load(&disk, dir)

@@ -107,7 +107,8 @@ mod tests {
     #[test]
     fn only_a_folder_that_looks_like_the_original_claims_objects_without_a_marker() {
         let none = Claims::default();
-        let (original, other) = (unmarked(&none), marker(1, "there", "t"));
+        let original = unmarked(&none);
+        let other = marker(1, "there", "t");
         let copy = Evidence { is_younger: true, ..original };
         assert_eq!(standing(None, &original), Entitled);
         assert_eq!(standing(None, &copy), Stranger);
@@ -119,11 +120,13 @@ mod tests {
 
     #[test]
     fn an_owner_needs_its_fingerprint_its_token_and_its_incarnation() {
-        let (fingerprint, tokens) = ("here".to_owned(), vec!["t".to_owned()]);
+        let fingerprint = "here".to_owned();
+        let tokens = vec!["t".to_owned()];
         let claims = vec![Claim { fingerprint, term: 1, tokens, ..Claim::default() }];
         let claims = Claims { claims, ..Claims::default() };
-        let (own, ours, twins) =
-            (unmarked(&claims), marker(1, "here", "t"), marker(1, "here", "u"));
+        let own = unmarked(&claims);
+        let ours = marker(1, "here", "t");
+        let twins = marker(1, "here", "u");
         assert_eq!(standing(Some(&ours), &own), Owner);
         assert_eq!(standing(None, &own), Misplaced);
         assert_eq!(standing(Some(&twins), &own), Disputing);

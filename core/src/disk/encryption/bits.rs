@@ -72,9 +72,11 @@ impl EncryptedVfs {
         file: &EncryptedFile,
         number: u64,
     ) -> io::Result<Option<u64>> {
-        let (offset, mut page) = (number * PAGE_BYTES as u64, vec![0; PAGE_BYTES]);
+        let offset = number * PAGE_BYTES as u64;
+        let mut page = vec![0; PAGE_BYTES];
         stored.read_at(&mut page, offset)?;
-        let (is_slot, mut scratch) = (number < FIRST_CHUNK, vec![0; PAGE_BYTES]);
+        let is_slot = number < FIRST_CHUNK;
+        let mut scratch = vec![0; PAGE_BYTES];
         let mut opens = |page: &[u8]| {
             let head = PageHead::of(page);
             // These tests exclude most pages with other damage, and unused slots, without a decryption.
@@ -112,7 +114,8 @@ fn correct(
         return Ok(None);
     }
     for bit in 0..bytes.len() * 8 {
-        let (at, mask) = (bit / 8, 1 << (bit % 8));
+        let at = bit / 8;
+        let mask = 1 << (bit % 8);
         bytes[at] ^= mask;
         if is_right(bytes) {
             file.write_all_at(&bytes[at..=at], offset + at as u64)?;

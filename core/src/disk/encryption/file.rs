@@ -172,7 +172,8 @@ impl EncryptedFile {
         is_owned: bool,
         (slots, tail): (Slots, Tail),
     ) -> Self {
-        let (tail, slots) = (ArcSwap::from_pointee(tail), Mutex::new(slots));
+        let tail = ArcSwap::from_pointee(tail);
+        let slots = Mutex::new(slots);
         let syncing = Mutex::default();
         EncryptedFile { file, key, preamble, random, is_owned, tail, slots, syncing }
     }
@@ -231,8 +232,8 @@ impl EncryptedFile {
         pages: &mut Pages,
     ) -> io::Result<()> {
         while !buf.is_empty() {
-            let (chunk, within) =
-                (offset / CHUNK_BYTES as u64, (offset % CHUNK_BYTES as u64) as usize);
+            let chunk = offset / CHUNK_BYTES as u64;
+            let within = (offset % CHUNK_BYTES as u64) as usize;
             if chunk == tail.chunks() {
                 buf.copy_from_slice(&tail.rest[within..within + buf.len()]);
                 return Ok(());
@@ -250,7 +251,8 @@ impl EncryptedFile {
             let bytes = pages.overwrite(count * PAGE_BYTES);
             let found = self.file.read_at(bytes, (FIRST_CHUNK + chunk) * PAGE_BYTES as u64)?;
             bytes[found..].fill(0);
-            let (mut within, mut is_last_valid) = (within, false);
+            let mut within = within;
+            let mut is_last_valid = false;
             for (number, page) in (chunk..).zip(bytes.chunks_exact_mut(PAGE_BYTES)) {
                 let taken = (CHUNK_BYTES - within).min(buf.len());
                 let (out, rest) = std::mem::take(&mut buf).split_at_mut(taken);
@@ -260,7 +262,8 @@ impl EncryptedFile {
                     Some(text) => out.copy_from_slice(&text[within..within + taken]),
                     None => self.read_earlier(number, out, within)?,
                 }
-                (buf, within) = (rest, 0);
+                buf = rest;
+                within = 0;
                 offset += taken as u64;
             }
             if is_last_valid {
@@ -364,7 +367,8 @@ impl EncryptedFile {
             self.file.write_all_at(&pages, (first - before as u64) * PAGE_BYTES as u64)?;
             chunk += count as u64;
         }
-        let (content, rest) = (tail.content.clone(), [begun, bytes].concat());
+        let content = tail.content.clone();
+        let rest = [begun, bytes].concat();
         self.store_tail(slots, Tail { content, size, rest })?;
         slots.is_cut = true;
         Ok(())
@@ -388,7 +392,8 @@ impl EncryptedFile {
         let nonce = new_nonce(&*self.random);
         encrypt(&self.key, slot_page(slot), head, nonce, &mut page, tail.rest.len());
         self.file.write_all_at(&page, slot_page(slot) * PAGE_BYTES as u64)?;
-        (slots.version, slots.newest) = (head.version, Some(slot));
+        slots.version = head.version;
+        slots.newest = Some(slot);
         self.tail.store(Arc::new(tail));
         Ok(())
     }
@@ -397,7 +402,8 @@ impl EncryptedFile {
     fn cut(&self, slots: &mut Slots, size: u64) -> io::Result<()> {
         let mut rest = vec![0; (size % CHUNK_BYTES as u64) as usize];
         let tail = self.tail.load_full();
-        let (from, mut pages) = (size - rest.len() as u64, Pages::default());
+        let from = size - rest.len() as u64;
+        let mut pages = Pages::default();
         self.read_chunks(&tail, &mut rest, from, &mut pages)?;
         let was_complete = size / (CHUNK_BYTES as u64) < tail.chunks() && !rest.is_empty();
         let tail = Tail { content: ContentId::default(), size, rest };
@@ -467,7 +473,8 @@ fn load_newest(file: &dyn VfsFile, key: &DataKey) -> io::Result<(Slots, Tail)> {
             let content = ContentId::default();
             let tail = Tail { content, size: head.size, rest: rest.to_vec() };
             let needed = head.needed | Slots::bit(slot);
-            let (version, newest) = (head.version, Some(slot));
+            let version = head.version;
+            let newest = Some(slot);
             let slots = Slots { version, newest, needed, ..Slots::default() };
             return Ok((slots, tail));
         }

@@ -413,7 +413,8 @@ mod tests {
 
     #[test]
     fn only_the_current_master_key_opens_a_folder_and_others_are_refused_with_advice() {
-        let (disk, [first, second, other]) = (SimDisk::new(), [(); 3].map(|()| master()));
+        let disk = SimDisk::new();
+        let [first, second, other] = [(); 3].map(|()| master());
         let open = |key: &MasterKey| load(&disk, "db".as_ref(), key, false);
         assert!(open(&first).unwrap().is_none());
         let mut keys = stored(&disk, &first);
@@ -456,7 +457,8 @@ mod tests {
 
     #[test]
     fn any_changed_byte_of_the_keys_is_detected_and_the_copy_replaces_them() {
-        let (disk, master) = (SimDisk::new(), master());
+        let disk = SimDisk::new();
+        let master = master();
         let keys = stored(&disk, &master);
         let [path, copy] = KEY_FILES.map(|name| Path::new("db").join(name));
         let whole = disk.read_file(&path);

@@ -355,7 +355,8 @@ impl EncryptedVfs {
         if folder.as_ref().is_some_and(|folder| !holds_data(relative(path, &folder.dir))) {
             return Ok(Content::Plain(file));
         }
-        let (first, copy) = (read_preamble(&*file, 0)?, read_preamble(&*file, COPY_OFFSET)?);
+        let first = read_preamble(&*file, 0)?;
+        let copy = read_preamble(&*file, COPY_OFFSET)?;
         if !is_encrypted(&first) && !is_encrypted(&copy) {
             let Some(folder) = &folder else { return Ok(Content::Plain(file)) };
             // A crash can leave a new file without content.

@@ -96,7 +96,8 @@ impl EncryptedVfs {
 
     /// The outdated segments of the logs of all groups. A log deletes them when they are not needed any more.
     fn outdated_segments(&self, folder: &Folder) -> Result<Vec<Outdated>> {
-        let (files, mut outdated) = (&*self.shared.files, Vec::new());
+        let files = &*self.shared.files;
+        let mut outdated = Vec::new();
         let newest = Some(folder.keys.load().newest().0);
         let groups = folder.dir.join("groups");
         let mut roots = vec![folder.dir.clone()];
@@ -131,7 +132,8 @@ impl EncryptedVfs {
 
     /// Lists the outdated files, and adds the folders that were searched to `searched`. No file may be rewritten meanwhile.
     fn list_outdated(&self, folder: &Folder, searched: &mut Vec<PathBuf>) -> Result<Vec<Outdated>> {
-        let (files, mut outdated) = (&*self.shared.files, Vec::new());
+        let files = &*self.shared.files;
+        let mut outdated = Vec::new();
         let mut dirs = vec![folder.dir.clone()];
         while let Some(dir) = dirs.pop() {
             for entry in list_found(files, &dir)? {

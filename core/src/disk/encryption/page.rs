@@ -105,7 +105,8 @@ impl Pages {
 
     /// Notes that the memory now contains a decrypted chunk, in the page with this index.
     pub fn keep(&mut self, content: &ContentId, chunk: u64, index: usize) {
-        let (content, at) = (content.clone(), index * PAGE_BYTES);
+        let content = content.clone();
+        let at = index * PAGE_BYTES;
         self.last = Some(Decrypted { content, chunk, at });
     }
 }

@@ -102,7 +102,8 @@ impl EncryptedVfs {
         found(files.unlink(&temporary))?;
         let file = files.create(&temporary, false)?;
         let copied = || {
-            let (keys, random) = (folder.keys.load(), self.shared.random.clone());
+            let keys = folder.keys.load();
+            let random = self.shared.random.clone();
             let target = EncryptedFile::create(file, &keys, random, self.is_owned(path))?;
             copy(node, &target, 0)?;
             // Most of the file is durable before others have to wait.

@@ -59,7 +59,8 @@ fn encrypt(vfs: &EncryptedVfs) -> Result<()> {
 fn a_power_loss_at_each_step_of_the_encryption_loses_nothing_and_it_continues() {
     let (disk, files) = plain_folder();
     let master = master();
-    let (expected, key) = (files.clone(), master.clone());
+    let expected = files.clone();
+    let key = master.clone();
     disk.observe(Some(Arc::new(move |disk, op| {
         for (seed, mode) in CrashMode::HONEST.into_iter().enumerate() {
             let image = disk.crash_image(mode, op.index * 4 + seed as u64);
@@ -91,9 +92,12 @@ fn a_file_that_is_written_while_it_is_encrypted_loses_nothing() {
     let vfs = vfs(&disk, &master(), 1);
     let _lock = vfs.lock(Path::new("db/LOCK"), "").unwrap();
     let (path, mut expected) = files[1].clone();
-    let (stop, path) = (AtomicBool::new(false), Path::new(&path));
-    let (reader, writer) = (vfs.open(path, Access::Read), vfs.open(path, Access::ReadWrite));
-    let (reader, writer) = (reader.unwrap(), writer.unwrap());
+    let stop = AtomicBool::new(false);
+    let path = Path::new(&path);
+    let reader = vfs.open(path, Access::Read);
+    let writer = vfs.open(path, Access::ReadWrite);
+    let reader = reader.unwrap();
+    let writer = writer.unwrap();
     std::thread::scope(|scope| {
         let writing = scope.spawn(|| {
             let mut dice = Dice::new(1);
@@ -121,7 +125,8 @@ fn a_file_that_is_written_while_it_is_encrypted_loses_nothing() {
 #[test]
 fn another_master_key_and_a_missing_one_are_refused_before_anything_is_changed() {
     let (disk, files) = plain_folder();
-    let (first, second) = (master(), master());
+    let first = master();
+    let second = master();
     let vfs = vfs(&disk, &first, 1);
     encrypt(&vfs).unwrap();
     vfs.rotate(dir(), second.clone(), Timestamp::from_micros(0)).unwrap();
@@ -144,11 +149,13 @@ fn another_master_key_and_a_missing_one_are_refused_before_anything_is_changed()
 #[test]
 fn a_process_that_takes_over_a_folder_knows_the_keys_that_another_one_has_added() {
     let (disk, _) = plain_folder();
-    let (key, next) = (MasterKey::generate(), MasterKey::generate());
+    let key = MasterKey::generate();
+    let next = MasterKey::generate();
     let both = MasterKey::new(&format!("{} {}", *key, *next));
     let owner = vfs(&disk, &MasterKey::new(&key), 1);
     encrypt(&owner).unwrap();
-    let (guest, late) = (vfs(&disk, &both, 2), vfs(&disk, &MasterKey::new(&key), 3));
+    let guest = vfs(&disk, &both, 2);
+    let late = vfs(&disk, &MasterKey::new(&key), 3);
     for vfs in [&guest, &late] {
         assert_eq!(vfs.keys(dir()).unwrap().unwrap().newest().0, 1);
     }
@@ -162,7 +169,8 @@ fn a_process_that_takes_over_a_folder_knows_the_keys_that_another_one_has_added(
 
 #[test]
 fn a_file_outside_of_folders_stays_encrypted_when_it_is_replaced() {
-    let (disk, master) = (SimDisk::new(), master());
+    let disk = SimDisk::new();
+    let master = master();
     disk.write_file("db/LOCK", "");
     let vfs = vfs(&disk, &master, 1);
     vfs.begin(dir(), false).unwrap();
@@ -175,12 +183,14 @@ fn a_file_outside_of_folders_stays_encrypted_when_it_is_replaced() {
 
 #[test]
 fn a_copy_gets_a_new_key_of_its_source_before_a_file_needs_it() {
-    let (disk, texts) = (SimDisk::new(), [(); 2].map(|()| MasterKey::generate()));
+    let disk = SimDisk::new();
+    let texts = [(); 2].map(|()| MasterKey::generate());
     let both = MasterKey::new(&format!("{} {}", *texts[0], *texts[1]));
     for lock in ["db/LOCK", "copy/LOCK"] {
         disk.write_file(lock, "");
     }
-    let (vfs, copy) = (vfs(&disk, &MasterKey::new(&texts[0]), 1), Path::new("copy"));
+    let vfs = vfs(&disk, &MasterKey::new(&texts[0]), 1);
+    let copy = Path::new("copy");
     vfs.begin(dir(), false).unwrap();
     vfs.inherit_keys(dir(), copy).unwrap();
     vfs.rotate(dir(), both.clone(), Timestamp::from_micros(0)).unwrap();
@@ -194,7 +204,8 @@ fn a_copy_gets_a_new_key_of_its_source_before_a_file_needs_it() {
 
 #[test]
 fn a_database_below_an_encrypted_one_has_its_own_keys() {
-    let (disk, master) = (SimDisk::new(), master());
+    let disk = SimDisk::new();
+    let master = master();
     disk.write_file("db/below/LOCK", "");
     let vfs = vfs(&disk, &master, 1);
     vfs.begin(dir(), false).unwrap();

@@ -64,7 +64,8 @@ impl DirectWriter {
         let count = before + bytes.len();
         if memory.len() < count + PAGE_BYTES {
             *memory = vec![0; count.next_power_of_two() + PAGE_BYTES];
-            (*start, held) = (memory.as_ptr().align_offset(PAGE_BYTES).min(PAGE_BYTES), None);
+            *start = memory.as_ptr().align_offset(PAGE_BYTES).min(PAGE_BYTES);
+            held = None;
         }
         let memory = &mut memory[*start..];
         if before > 0 && held != Some(first) {
@@ -117,13 +118,15 @@ mod tests {
             let path = folder.path().join(name);
             OpenOptions::new().read(true).write(true).create_new(true).open(path).unwrap()
         };
-        let (file, expected) = (open("direct"), open("cached"));
+        let file = open("direct");
+        let expected = open("cached");
         for file in [&file, &expected] {
             file.write_all_at(&[0; 50 * PAGE_BYTES], 0).unwrap();
         }
         let direct = DirectWriter::new(&file);
         // Each write overwrites the padding of the previous one.
-        let (mut offset, mut written) = (100_usize, 0);
+        let mut offset = 100_usize;
+        let mut written = 0;
         let lengths = [30, 5000, 4096, 1, 20_000, 300_000, 12, 200_000, 300];
         for (number, length) in lengths.into_iter().enumerate() {
             let end = (offset + length).next_multiple_of(PAGE_BYTES);

@@ -15,7 +15,8 @@ use crate::host::simulated::{Dice, SimRandom};
 
 /// A folder whose files are encrypted.
 fn encrypted() -> (EncryptedVfs, PathBuf) {
-    let (disk, master) = (SimDisk::new(), MasterKey::new(&MasterKey::generate()));
+    let disk = SimDisk::new();
+    let master = MasterKey::new(&MasterKey::generate());
     let vfs = EncryptedVfs::new(Arc::new(disk), Arc::new(SimRandom::new(1)), master);
     for dir in ["db", "db/collections"] {
         vfs.create_dir(dir.as_ref()).unwrap();

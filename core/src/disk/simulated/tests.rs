@@ -118,7 +118,8 @@ fn a_disk_with_false_syncs_keeps_the_data_that_was_synced_before() {
 #[test]
 fn an_ordered_image_is_a_prefix_of_the_history() {
     let disk = SimDisk::new();
-    let (first, second) = (synced(&disk, "a", b""), synced(&disk, "b", b""));
+    let first = synced(&disk, "a", b"");
+    let second = synced(&disk, "b", b"");
     for number in 0..10_u8 {
         let file = if number % 2 == 0 { &first } else { &second };
         file.write_all_at(&[number], u64::from(number / 2)).unwrap();
@@ -176,7 +177,10 @@ fn a_torn_sector_mixes_old_and_new_or_ends_in_zeros_noise_or_stale_bytes() {
     let disk = SimDisk::new();
     let file = synced(&disk, "f", &[vec![9; 512], vec![1; 512]].concat());
     file.write_all_at(&[2; 512], 512).unwrap();
-    let (mut mixed, mut zeros, mut noise, mut stale) = (false, false, false, false);
+    let mut mixed = false;
+    let mut zeros = false;
+    let mut noise = false;
+    let mut stale = false;
     for bytes in outcomes(&disk, CrashMode::M2, "f").into_iter().flatten() {
         assert_eq!(bytes[..512], [9; 512], "no unsynced write covers this sector");
         let torn = &bytes[512..];
@@ -313,7 +317,8 @@ fn the_same_seed_gives_the_same_image_and_others_differ() {
 
 #[test]
 fn a_rerun_of_the_same_history_gives_the_same_images() {
-    let (first, second) = (SimDisk::new(), SimDisk::new());
+    let first = SimDisk::new();
+    let second = SimDisk::new();
     workload(&first, 5).unwrap();
     workload(&second, 5).unwrap();
     assert_eq!(first.ops(), second.ops());

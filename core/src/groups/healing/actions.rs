@@ -159,12 +159,14 @@ mod tests {
 
         fn silence(&mut self, number: u64, time: Duration) {
             let node = self.node(number);
-            (node.silence, node.is_drained) = (Some(time), None);
+            node.silence = Some(time);
+            node.is_drained = None;
         }
 
         fn restart(&mut self, number: u64) {
             let node = self.node(number);
-            (node.silence, node.is_drained) = (None, Some(false));
+            node.silence = None;
+            node.is_drained = Some(false);
         }
 
         /// Takes all steps, and returns them.

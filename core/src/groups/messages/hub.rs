@@ -161,7 +161,8 @@ impl Hub {
         mut look: impl FnMut() -> Option<T>,
     ) -> Option<T> {
         const PAUSES: Backoff = Backoff::new(Duration::from_micros(200), Duration::from_millis(5));
-        let (end_us, mut pause) = (self.after(within), PAUSES.after(None));
+        let end_us = self.after(within);
+        let mut pause = PAUSES.after(None);
         loop {
             let found = look();
             if found.is_some() || self.is_over(end_us) {

@@ -46,7 +46,8 @@ impl<'a> ReplicaAllocator<'a> {
         let is_large =
             |number: &u32| survey.leader(*number).is_some_and(|leader| leader.bytes >= LARGE_BYTES);
         let mut copies = changing.iter().any(is_large);
-        let (mut has_steps, mut handed_over) = (false, Ok(()));
+        let mut has_steps = false;
+        let mut handed_over = Ok(());
         let mut touched = BTreeSet::new();
         for (number, step) in survey.plan(false).take(STEPS_MAX) {
             has_steps = true;

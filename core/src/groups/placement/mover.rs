@@ -110,7 +110,8 @@ impl Call for HasNoTrace {
 fn wait_for_deletion(at: &CallContext<'_>, id: CollectionId) -> Result<()> {
     // A replica deletes the files when all earlier records are in blocks, and only the leader can end blocks.
     at.shard().seal_all()?;
-    let (members, group) = (at.replica.lead.members(), at.shard().env.group);
+    let members = at.replica.lead.members();
+    let group = at.shard().env.group;
     let question = HasNoTrace { id, index: at.shard().current().applied };
     for replica in members.voters.union(&members.learners) {
         let node = node_of(*replica);
@@ -127,7 +128,8 @@ fn wait_for_deletion(at: &CallContext<'_>, id: CollectionId) -> Result<()> {
 /// Fetches at least one block, if the source has one, and logs the whole blocks among the fetched leaves. Returns their size.
 fn pull(at: &CallContext<'_>, order: Order, from: u32) -> Result<u64> {
     let Some(view) = MoveTarget(at.shard()).arriving(order.id) else { return Ok(0) };
-    let (mut leaves, mut ends) = (Vec::<CarriedLeaf>::new(), Vec::new());
+    let mut leaves = Vec::<CarriedLeaf>::new();
+    let mut ends = Vec::new();
     while ends.is_empty() {
         let first_seq = view.end_seq + leaves.len() as u64;
         let more = at.hub.try_call(from, &Leaves { id: order.id, first_seq })?;
@@ -267,7 +269,8 @@ impl Mover {
         };
         self.cleaning.retain(|name, _| is_moving(name) && is_cleaning(name));
         self.backlogs.retain(|name, _| is_moving(name));
-        let (overtaken, mut is_busy) = (std::mem::take(&mut self.overtaken), false);
+        let overtaken = std::mem::take(&mut self.overtaken);
+        let mut is_busy = false;
         for name in directory.moving.iter().filter(|name| is_moving(name)) {
             if is_cleaning(name)
                 && *self.cleaning.entry(name.clone()).or_insert(hub.after(GRACE)) > hub.now_us()

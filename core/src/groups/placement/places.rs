@@ -121,7 +121,8 @@ impl Hub {
     ) -> Result<T> {
         let mut directory = self.directory();
         for _ in 0..ATTEMPTS_MAX {
-            let (group, place) = (directory.group_of(name), directory.places.get(name).cloned());
+            let group = directory.group_of(name);
+            let place = directory.places.get(name).cloned();
             let error = match act(group) {
                 Err(error) if error.code() == Code::CollectionNotFound => error,
                 done => return done,

@@ -58,7 +58,8 @@ impl ReplicaFolder {
 
     /// Deletes the folder. Its replica must not run.
     pub fn delete(&self) -> Result<()> {
-        let (vfs, dir) = (&*self.options.host.vfs, &self.dir);
+        let vfs = &*self.options.host.vfs;
+        let dir = &self.dir;
         if list_found(vfs, dir)?.is_empty() {
             return Ok(());
         }
@@ -130,7 +131,8 @@ impl ReplicaFolder {
         let (identity, own) = members::own(root)?;
         let successor = (Identity { node: recovery.to, ..identity }, own);
         let erasures = recovery.has_erasures.then(|| RecoveryErasures(root).read()).transpose()?;
-        let (incarnation, erasures) = (recovery.incarnation, erasures.as_deref());
+        let incarnation = recovery.incarnation;
+        let erasures = erasures.as_deref();
         recovering::succeed(dir, options, successor, incarnation, directory, erasures)
     }
 
@@ -180,7 +182,8 @@ impl Hub {
     /// Deletes the folder of a group in which this node has no replica, unless this node lacks the record that has added one. Returns
     /// whether the folder is gone.
     pub fn delete_replica(&self, group: u32) -> Result<bool> {
-        let (folder, directory) = (self.folder(group)?, self.directory());
+        let folder = self.folder(group)?;
+        let directory = self.directory();
         // If the successor of a recovery fails, this folder may be all that is left.
         let is_needed = |it: &Group| it.replica_on(self.node).is_some() || it.is_recovering();
         let Some(listed) = directory.groups.get(&group).filter(|it| !is_needed(it)) else {

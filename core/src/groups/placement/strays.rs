@@ -20,7 +20,9 @@ impl Hub {
     }
 
     fn delete_strays_of(self: &Arc<Self>, shard: &Shard) -> Result<()> {
-        let (state, group, known) = (shard.snapshot(), shard.env.group, self.directory());
+        let state = shard.snapshot();
+        let group = shard.env.group;
+        let known = self.directory();
         let descriptors = state.collections.values().map(|view| &*view.descriptor);
         for descriptor in descriptors.filter(|it| is_stray(it, group, &known)) {
             // The state is older than this directory. A later move has a higher stamp, so this step cannot undo it.

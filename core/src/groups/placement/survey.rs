@@ -42,7 +42,8 @@ impl Call for Report {
 
     fn answer(&self, at: &CallContext<'_>) -> Result<NodeReport> {
         let replicas = at.hub.replicas().into_iter().map(|(group, replica)| {
-            let (shard, members) = (&replica.database.shard, replica.lead.members());
+            let shard = &replica.database.shard;
+            let members = replica.lead.members();
             let state = shard.snapshot();
             let collections = state.names.keys().filter(|name| !is_reserved(name)).count() as u64;
             let bytes = state.collections.values().map(|view| view.body_bytes).sum();
@@ -85,7 +86,8 @@ pub struct Survey {
 impl Hub {
     /// Asks all nodes for their state.
     pub fn survey(self: &Arc<Self>) -> Result<Survey> {
-        let (directory, members) = (self.directory(), self.links.nodes()?);
+        let directory = self.directory();
+        let members = self.links.nodes()?;
         let calls: Vec<_> = members.keys().map(|node| (*node, 0, Report {})).collect();
         let reports = members.keys().copied().zip(self.call_each_at(&calls)).collect();
         Ok(Survey { directory, members, wrong_clocks: self.links.wrong_clocks(), reports })
@@ -214,7 +216,8 @@ impl Survey {
                     if_lost(*number)
                 ));
             } else if !silent.is_empty() {
-                let (all, running) = (nodes().count(), nodes().count() - silent.len());
+                let all = nodes().count();
+                let running = nodes().count() - silent.len();
                 let danger = match 2 * (running - 1) > all {
                     true => "",
                     false => ", and cannot lose another one",

@@ -36,7 +36,8 @@ impl Call for Enlist {
     type Reply = ();
 
     fn answer(&self, at: &CallContext<'_>) -> Result<()> {
-        let (act, state) = (Act::begin(at.shard())?, at.shard().snapshot());
+        let act = Act::begin(at.shard())?;
+        let state = at.shard().snapshot();
         let key = Listing::group_key(self.group);
         if state.collections[&state.system].get(key.as_bytes(), None)?.is_some() {
             return Ok(());
@@ -67,11 +68,13 @@ impl Hub {
     /// Reports the groups of which this node has kept a replica, and which the recovered group 0 lacks. Must succeed once after
     /// each start.
     pub fn enlist_unknown_groups(self: &Arc<Self>) -> Result<()> {
-        let (env, state) = (&self.root.shard.env, self.root.shard.snapshot());
+        let env = &self.root.shard.env;
+        let state = self.root.shard.snapshot();
         if state.collections[&state.system].descriptor.recovered_seq.is_none() {
             return Ok(());
         }
-        let (vfs, directory) = (&*env.host.vfs, self.directory());
+        let vfs = &*env.host.vfs;
+        let directory = self.directory();
         let folders = list_found(vfs, &env.dir.join(GROUPS))?;
         let groups = folders.iter().filter_map(|it| it.name.parse::<u32>().ok());
         for group in groups.filter(|group| !directory.groups.contains_key(group)) {
@@ -95,8 +98,9 @@ impl RecoveryPlan {
         survey: &Survey,
         own: &[CollectionCopy],
     ) -> Result<Vec<CopyChoice>> {
-        let (group, directory, incarnation) =
-            (self.group, &survey.directory, hub.root.incarnation());
+        let group = self.group;
+        let directory = &survey.directory;
+        let incarnation = hub.root.incarnation();
         let placed = directory.places.iter().filter(|(_, place)| place.group == group);
         let names = own.iter().map(|it| &it.name).chain(placed.map(|(name, _)| name));
         let mut candidates: BTreeMap<String, Vec<Candidate>> =
@@ -113,7 +117,8 @@ impl RecoveryPlan {
                 .collect()
         };
 
-        let (mut waiting, mut running) = (own.to_vec(), Vec::new());
+        let mut waiting = own.to_vec();
+        let mut running = Vec::new();
         for other in directory.founded().into_iter().skip(1).filter(|other| *other != group) {
             if directory.groups[&other].is_waiting {
                 let plan = Self::ask_nodes(hub, survey, other)?;

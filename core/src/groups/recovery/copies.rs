@@ -142,7 +142,8 @@ impl CopyChoice {
         let others = candidates.iter().filter(|it| !it.copy.is_dropped && !is_kept(it));
         let deleted = others.map(|it| {
             let own = best[&it.copy.id];
-            let (group, records) = (own.copy.group, own.copy.records);
+            let group = own.copy.group;
+            let records = own.copy.records;
             let reason = match kept.filter(|kept| kept.copy.id != it.copy.id) {
                 _ if own.copy.is_dropped => format!("it was dropped in group {group}"),
                 Some(kept) => {

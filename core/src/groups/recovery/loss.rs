@@ -101,7 +101,8 @@ impl Survivors {
         if !hub.directory().groups.get(&group).is_some_and(is_unlisted) {
             return Ok(None);
         }
-        let (dir, options) = (hub.root.group_dir(group), hub.root.group_options(group)?);
+        let dir = hub.root.group_dir(group);
+        let options = hub.root.group_options(group)?;
         let mut examined = self.examined.lock();
         let Some(end) = newest_of_replica(&dir, &options)? else { return Ok(None) };
         let is_same = |it: &&Remains| (it.id, it.term, it.entry) == (end.node, end.term, end.entry);
@@ -202,7 +203,8 @@ impl RecoveryPlan {
     pub(super) fn ask_nodes(hub: &Arc<Hub>, survey: &Survey, group: u32) -> Result<Self> {
         let listed = survey.directory.groups.get(&group).cloned();
         let listed = listed.ok_or_else(|| not_further(group))?;
-        let (mut nodes, mut transactions) = (BTreeMap::new(), Vec::new());
+        let mut nodes = BTreeMap::new();
+        let mut transactions = Vec::new();
         nodes.extend(listed.all().map(|id| (node_of(id), None)));
         let running = survey.members.keys().filter(|node| survey.facts(**node).is_some());
         let calls: Vec<_> = running.map(|node| (*node, 0, Examine { group })).collect();

@@ -46,7 +46,8 @@ impl RecoveryPlan {
     pub fn execute(&self, hub: &Arc<Hub>, gives_up: bool, erasures: Option<&str>) -> Result<()> {
         let levels = &hub.root.shard.env.levels;
         levels.check_remaining_read(Level::Archives, "the recovery of a group")?;
-        let (number, best) = (self.group, self.best());
+        let number = self.group;
+        let best = self.best();
         let refused = |detail: String| Err(Error::new(Code::PreconditionFailed, detail));
         let node = match (best, gives_up) {
             (Some((node, _)), _) if gives_up == self.deletes_records() => node,
@@ -67,8 +68,10 @@ impl RecoveryPlan {
                 ));
             }
         };
-        let (best, (replicas, leaving)) = (best.map(|(_, best)| best), Default::default());
-        let (is_founded, listed) = (best.is_some(), Group::clone(&self.listed));
+        let best = best.map(|(_, best)| best);
+        let (replicas, leaving) = Default::default();
+        let is_founded = best.is_some();
+        let listed = Group::clone(&self.listed);
         let mut next = Group { replicas, leaving, is_founded, is_waiting: false, ..listed };
         // A recovered directory may lack the records that have added some of the replicas.
         let remains = || self.nodes.values().flatten();

@@ -25,7 +25,8 @@ impl Call for Reconcile {
     fn answer(&self, at: &CallContext<'_>) -> Result<Self::Reply> {
         // The state is older than the directory. So a late call cannot touch a collection that has arrived after the recovery.
         let state = at.newest(|| Ok(at.shard().snapshot()))?;
-        let (directory, group) = (at.hub.newest_directory()?, at.shard().env.group);
+        let directory = at.hub.newest_directory()?;
+        let group = at.shard().env.group;
         if !directory.groups.get(&group).is_some_and(|it| it.is_recovering()) {
             return Err(Error::new(
                 Code::Conflict,
@@ -34,7 +35,8 @@ impl Call for Reconcile {
         }
         let source = MoveSource(at.shard());
         for (id, view) in state.collections.iter() {
-            let (name, status) = (&view.descriptor.name, view.descriptor.status);
+            let name = &view.descriptor.name;
+            let status = view.descriptor.status;
             let is_usable = matches!(status, Status::Live | Status::Leaving | Status::Arriving);
             if !is_usable || is_reserved(name) {
                 continue;

@@ -235,7 +235,8 @@ fn query_of(request: &Bytes) -> Result<FindQuery> {
 
 /// Takes the next records of a search, and keeps the rest.
 fn next_part(at: &CallContext<'_>, mut rest: Records, records_max: usize) -> Result<Found> {
-    let (mut records, mut bytes) = (Vec::new(), 0);
+    let mut records = Vec::new();
+    let mut bytes = 0;
     while records.len() < records_max && bytes < PART_BYTES {
         let Some(record) = rest.next().transpose()? else {
             return Ok(Found { records, cursor: None });

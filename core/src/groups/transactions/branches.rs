@@ -211,7 +211,9 @@ mod tests {
 
     #[test]
     fn a_commit_that_waits_for_a_cut_runs_before_the_next_cut() {
-        let (db, first, second) = (Db::open(":memory:").unwrap(), TxnId([2; 16]), TxnId([3; 16]));
+        let db = Db::open(":memory:").unwrap();
+        let first = TxnId([2; 16]);
+        let second = TxnId([3; 16]);
         let branches = with_branch(&db);
         assert!(branches.try_hold(first, 0, 1_000_000));
         assert!(!branches.try_check(TXN, 10).unwrap());

@@ -109,8 +109,8 @@ impl Coordinator {
     pub fn begin(hub: &Arc<Hub>, options: TransactionOptions, actor: &Actor) -> Result<Self> {
         options.check()?;
         hub.root.check_open()?;
-        let (begun_us, end_us) =
-            (hub.root.shard.env.host.clock.wall_us(), hub.now_us() + options.timeout_ms * 1000);
+        let begun_us = hub.root.shard.env.host.clock.wall_us();
+        let end_us = hub.now_us() + options.timeout_ms * 1000;
         let (txn, cut, branches) = match options.read_only {
             true => {
                 let cut = ConsistentCut::take(hub, &[], |cut| Snap { cut, options })?;
@@ -120,7 +120,9 @@ impl Coordinator {
         };
         let replicas = branches.iter().map(|(group, node)| (*node, *group));
         hub.coordinated.0.lock().insert(txn, replicas.collect());
-        let (state, writes, places) = (TransactionState::Active, Vec::new(), BTreeMap::new());
+        let state = TransactionState::Active;
+        let writes = Vec::new();
+        let places = BTreeMap::new();
         let inner = Mutex::new(TxnProgress {
             state,
             failure: None,
@@ -305,7 +307,8 @@ impl Coordinator {
                 is_scan,
                 request: request.clone().into(),
             })?;
-            let (hub, node) = (self.hub.clone(), inner.branches[&group]);
+            let hub = self.hub.clone();
+            let node = inner.branches[&group];
             Ok(Box::new(BranchCursor { hub, node, group, records: records.into_iter(), cursor })
                 as Records)
         })

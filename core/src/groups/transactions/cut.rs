@@ -117,7 +117,8 @@ impl<T> ConsistentCut<T> {
     ) -> Result<Self> {
         let end_us = hub.after(CUT_WITHIN);
         loop {
-            let (id, mut leaders) = (hub.new_id(), BTreeMap::new());
+            let id = hub.new_id();
+            let mut leaders = BTreeMap::new();
             let attempt = hub.try_without_switches(|directory| {
                 let mut groups = directory.founded();
                 groups.retain(|group| !without.contains(group));

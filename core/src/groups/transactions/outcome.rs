@@ -79,7 +79,8 @@ impl Call for Outcome {
     type Reply = Option<CommitInfo>;
 
     fn answer(&self, at: &CallContext<'_>) -> Result<Self::Reply> {
-        let (branches, lane) = (&at.replica.branches, self.request.lane);
+        let branches = &at.replica.branches;
+        let lane = self.request.lane;
         if self.fences {
             branches.fence(lane, at.hub.now_us());
         }

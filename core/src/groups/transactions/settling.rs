@@ -115,7 +115,8 @@ impl Settler {
     /// Takes one round for the replica of `group`. Must be called twice a second. After an error, the next round tries again.
     pub fn round(&mut self, hub: &Arc<Hub>, group: u32) -> Result<()> {
         let Some(replica) = hub.replica(group) else { return Ok(()) };
-        let (shard, now_us) = (&replica.database.shard, hub.now_us());
+        let shard = &replica.database.shard;
+        let now_us = hub.now_us();
         let prepared = shard.participant().prepared();
         // Followers note the times too, so that a new leader need not wait again.
         let since = |txn: TxnId| (txn, *self.since_us.get(&txn).unwrap_or(&now_us));
@@ -145,7 +146,8 @@ impl SettlingRound<'_> {
         let calls = old
             .iter()
             .map(|asking| (asking.terms.home, Decide { asking: asking.clone(), can_wait: true }));
-        let (mut decided, mut failure) = (Vec::new(), Ok(()));
+        let mut decided = Vec::new();
+        let mut failure = Ok(());
         let answers = self.hub.call_each(calls.collect(), Duration::ZERO);
         for (prepared, answer) in old.iter().zip(answers) {
             match answer {

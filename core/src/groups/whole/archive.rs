@@ -33,7 +33,9 @@ impl Call for UsedShelves {
     const NEEDS_LEAD: bool = false;
 
     fn answer(&self, at: &CallContext<'_>) -> Result<Uses> {
-        let (hub, replicas, mut uses) = (at.hub, at.hub.replicas(), Uses::default());
+        let hub = at.hub;
+        let replicas = at.hub.replicas();
+        let mut uses = Uses::default();
         let is_stopped = |group: &&u32| {
             !replicas.contains_key(group) && hub.nodes_of(**group).contains(&hub.node)
         };

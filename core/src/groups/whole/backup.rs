@@ -99,7 +99,8 @@ impl Hub {
         let mut mirror = Mirror::of_database(&self.root, dir)?;
         let refers = mirror.refers(&self.root.shard.env.archive)?;
         for _ in 0..CUTS_MAX {
-            let (state, mut lacks_documents) = (self.end_blocks(without)?, false);
+            let state = self.end_blocks(without)?;
+            let mut lacks_documents = false;
             let collections = state
                 .collections
                 .iter()
@@ -153,7 +154,8 @@ impl BackedUpCollection<'_> {
         let BackedUpCollection { hub, group, original } = self;
         let Descriptor { id, name, .. } = &original.descriptor;
         // The end of the archived segment whose leaves are being copied. `None` after the last such segment.
-        let (mut lacks_documents, mut segment_end) = (false, refers.then_some(0));
+        let mut lacks_documents = false;
+        let mut segment_end = refers.then_some(0);
         while mirror.size(*id) < original.end_seq {
             supervision::check_rights()?;
             let call = Leaves { id: *id, first_seq: mirror.size(*id) };

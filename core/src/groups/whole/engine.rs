@@ -72,7 +72,9 @@ impl ClusterEngine {
 
 impl Guardable for ClusterEngine {
     fn execute(&self, execution: &dyn Execution, guard: Option<&Guard>) -> Result<()> {
-        let (hub, facts, path) = (&self.hub, execution.facts(), execution.path());
+        let hub = &self.hub;
+        let facts = execution.facts();
+        let path = execution.path();
         if facts.is_of_node {
             return execution.run(&hub.root, &self.actor, guard);
         }
@@ -141,13 +143,15 @@ impl Engine for ClusterEngine {
         options: TransactionOptions,
         request: Option<&RequestId>,
     ) -> Result<OperationResults> {
-        let (hub, actor) = (&self.hub, &self.actor);
+        let hub = &self.hub;
+        let actor = &self.actor;
         let directory = hub.directory();
         let groups: BTreeSet<u32> =
             list.operations().map(|(_, name, _)| directory.group_of(name)).collect();
         if groups.len() <= 1 {
-            let (operations, is_limited, actor) =
-                (list.to_json(), list.is_limited(), actor.as_deref().map(str::to_owned));
+            let operations = list.to_json();
+            let is_limited = list.is_limited();
+            let actor = actor.as_deref().map(str::to_owned);
             let run = Run { operations, is_limited, options, request: request.copied(), actor };
             match hub.call(groups.first().copied().unwrap_or(0), &run) {
                 // Nothing was written. A coordinator finds out where the collection is.

@@ -67,7 +67,8 @@ impl Call for Events {
 impl Events {
     fn read(&self, at: &CallContext<'_>) -> Result<EventPage> {
         advance_to(at.shard(), self.until_us)?;
-        let (mut events, mut bytes) = (Vec::new(), 0);
+        let mut events = Vec::new();
+        let mut bytes = 0;
         for event in follow::events_after(&at.shard().snapshot(), &self.prefix, self.after)? {
             let (mark, record) = event?;
             if mark.time_us > self.until_us {
@@ -127,7 +128,9 @@ impl PrefixFeed {
     /// A feed from the beginning.
     pub fn new(hub: &Arc<Hub>, prefix: &str) -> Self {
         let after = Mark::at_time(i64::MIN);
-        let (hub, prefix, stopper) = (hub.clone(), prefix.to_owned(), Stopper::new(|| {}));
+        let hub = hub.clone();
+        let prefix = prefix.to_owned();
+        let stopper = Stopper::new(|| {});
         PrefixFeed { hub, prefix, after, ready: VecDeque::new(), until_us: i64::MIN, stopper }
     }
 

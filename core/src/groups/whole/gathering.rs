@@ -66,7 +66,8 @@ impl Call for List {
 
     fn answer(&self, at: &CallContext<'_>) -> Result<Self::Reply> {
         at.newest(|| {
-            let (mut infos, mut bytes) = (Vec::new(), 0);
+            let mut infos = Vec::new();
+            let mut bytes = 0;
             for info in Embedded::new(at.database().clone())
                 .collections(&self.prefix, self.last.as_deref())?
             {
@@ -121,7 +122,8 @@ impl CollectionLister {
         let parts = self.hub.without_switches(|directory| {
             self.hub.call_all(&groups_of(directory, &list.prefix), &list)
         })?;
-        let (mut infos, mut ends) = (Vec::<CollectionInfo>::new(), Vec::new());
+        let mut infos = Vec::<CollectionInfo>::new();
+        let mut ends = Vec::new();
         for (part, has_more) in parts {
             infos.extend(
                 part.iter().map(|json| from_json(json)).collect::<Result<Vec<CollectionInfo>>>()?,
@@ -202,7 +204,8 @@ impl ScatterGather<'_> {
         let ScatterGather { hub, perform, .. } = *self;
         let options = perform.arguments.deserialize::<Verify>()?.options(control)?;
         let (whole, is_complete) = hub.try_without_switches(|directory| {
-            let (groups, mut whole) = (directory.founded(), VerifyReport::default());
+            let groups = directory.founded();
+            let mut whole = VerifyReport::default();
             let mut owners = std::collections::BTreeMap::new();
             for log_name in options.claimed_logs()? {
                 let has_log = hub.call_all(&groups, &HasLog { log_name: log_name.clone() })?;

@@ -26,7 +26,8 @@ impl Call for HasRemoved {
     const WITHIN: Duration = REMOVED_WITHIN.saturating_add(Duration::from_secs(2));
 
     fn answer(&self, at: &CallContext<'_>) -> Result<bool> {
-        let (hub, own) = (at.hub, at.hub.replica(self.group));
+        let hub = at.hub;
+        let own = at.hub.replica(self.group);
         // The replica does not run, but it may have files.
         if own.is_none() && hub.nodes_of(self.group).contains(&hub.node) {
             return Ok(false);
@@ -54,7 +55,8 @@ impl Call for HasRemoved {
 impl Hub {
     /// Whether this node may have the folder of a replica that has left its group, for example while the node was gone.
     fn has_former_replica(&self) -> bool {
-        let (directory, vfs) = (self.directory(), &*self.root.shard.env.host.vfs);
+        let directory = self.directory();
+        let vfs = &*self.root.shard.env.host.vfs;
         let mut others =
             directory.groups.iter().filter(|(_, it)| it.replica_on(self.node).is_none());
         others.any(|(group, _)| {

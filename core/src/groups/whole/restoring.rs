@@ -109,7 +109,8 @@ impl ReplicaFolder {
             true => Err(Error::new(Code::Closed, "the node is stopping")),
             false => listed(&hub.directory(), *group, id).map(drop),
         };
-        let (bucket, fetched) = (hub.links.open_bucket(&awaited.backup)?, dir.join(FETCHED));
+        let bucket = hub.links.open_bucket(&awaited.backup)?;
+        let fetched = dir.join(FETCHED);
         let incarnation = hub.root.incarnation();
         let report =
             options.restore_group(&*bucket, (&fetched, dir), awaited, incarnation, &cancel)?;

@@ -60,7 +60,8 @@ impl Condvar {
     /// Like [`Condvar::wait`], for at most `timeout`.
     #[allow(clippy::disallowed_methods, reason = "real threads wait for real time")]
     pub fn wait_for<T>(&self, guard: &mut MutexGuard<'_, T>, timeout: Duration) {
-        let (sleeper, begun) = (self.enqueue(), Instant::now());
+        let sleeper = self.enqueue();
+        let begun = Instant::now();
         MutexGuard::unlocked(guard, || {
             while !sleeper.is_woken() {
                 let left = timeout.saturating_sub(begun.elapsed());
@@ -111,11 +112,13 @@ mod tests {
 
     #[test]
     fn a_thread_whose_time_is_over_does_not_take_the_notification_of_another() {
-        let (turn, changed) = (Mutex::new(0), Condvar::new());
+        let turn = Mutex::new(0);
+        let changed = Condvar::new();
         changed.wait_for(&mut turn.lock(), Duration::from_millis(1));
         thread::scope(|scope| {
             for player in 0..2 {
-                let (turn, changed) = (&turn, &changed);
+                let turn = &turn;
+                let changed = &changed;
                 scope.spawn(move || {
                     for round in 0..500 {
                         let mut turn = turn.lock();

@@ -80,7 +80,8 @@ impl Shelf {
 impl Ledger {
     /// The shelves of all finished segments.
     pub fn shelves(&self) -> Result<Vec<UsedShelf>> {
-        let (store, archived) = (&*self.store, self.store.archived());
+        let store = &*self.store;
+        let archived = self.store.archived();
         // No segment returns meanwhile.
         let _turn = archived.stubs.turn.lock();
         let view = store.current();
@@ -99,7 +100,9 @@ impl Ledger {
     /// With `mends`, an object of which only an older generation is left is made again.
     pub fn check_objects(&self, mends: bool, cancel: &dyn Cancel) -> Result<(Vec<UsedShelf>, u64)> {
         let archived = self.store.archived();
-        let (store, mut shelves, mut count) = (&*self.store, Vec::new(), 0);
+        let store = &*self.store;
+        let mut shelves = Vec::new();
+        let mut count = 0;
         for number in 1..=archived.last(&store.current())?.map_or(0, |last| last.number) {
             cancel.check()?;
             mends.then(|| archived.mend_objects(number)).transpose()?;
@@ -126,7 +129,9 @@ impl Ledger {
 impl ArchivedSegments<'_> {
     /// Whether `shelf` has sound objects for all leaves of `stub`, without its erased documents.
     pub(super) fn has_whole_segment(&self, shelf: &Shelf, stub: &Stub) -> Result<bool> {
-        let (mut listing, due, trailer) = (shelf.list()?, &stub.missing(), &stub.outline.trailer);
+        let mut listing = shelf.list()?;
+        let due = &stub.missing();
+        let trailer = &stub.outline.trailer;
         let mut seq = trailer.first_seq;
         while let Some(&(_, end_seq)) = listing.keys().find(|it| it.0 == seq && it.1 > seq) {
             let demand = Demand { due, ..Demand::any(seq..end_seq) };
@@ -147,7 +152,8 @@ impl ArchivedSegments<'_> {
         let stub = self.stub(number)?;
         let shelf = Shelf::of_stub(self.archive()?, &stub)?;
         let Stub { outline, mut objects } = stub;
-        let (mut listing, mut mended) = (shelf.list()?, Vec::new());
+        let mut listing = shelf.list()?;
+        let mut mended = Vec::new();
         for object in &mut objects {
             if newest(&listing, &object.seqs()).is_none_or(|newest| newest >= object.generation) {
                 continue;

@@ -69,7 +69,8 @@ struct Located {
 
 impl Layout {
     fn new(stub: Arc<Stub>) -> Layout {
-        let (mut chunks, mut offset) = (Vec::new(), HEADER_BYTES as u64);
+        let mut chunks = Vec::new();
+        let mut offset = HEADER_BYTES as u64;
         for (object, entry) in stub.objects.iter().enumerate() {
             let mut stored_offset = 0;
             for (chunk, entry) in entry.chunks.iter().enumerate() {
@@ -124,7 +125,8 @@ impl ArchivedSegments<'_> {
         local: Arc<dyn VfsFile>,
         stub: Option<Arc<Stub>>,
     ) -> Result<Arc<dyn VfsFile>> {
-        let (path, mut header) = (self.store.segment_path(number), [0; HEADER_BYTES]);
+        let path = self.store.segment_path(number);
+        let mut header = [0; HEADER_BYTES];
         local.read_exact_at(&mut header, 0).during("read", &path)?;
         let trailer = match &stub {
             Some(stub) => stub.outline.trailer,
@@ -207,7 +209,8 @@ impl ArchivedFile {
         if object_bytes != object.bytes() {
             return Err(changed(object_bytes.min(object.bytes())));
         }
-        let (mut rest, mut wanted) = (&stored[..], None);
+        let mut rest = &stored[..];
+        let mut wanted = None;
         for chunk in chunks {
             let Some((stored, later)) = rest.split_at_checked(chunk.stored_bytes as usize) else {
                 break;

@@ -45,7 +45,8 @@ impl Ledger {
     /// they lack. Segments for which `is_lost` accepts the error are left as they are.
     pub fn follow_archive(&self, is_lost: &dyn Fn(&Error) -> bool) -> Result<Followed> {
         let archived = self.store.archived();
-        let (store, mut followed) = (&*self.store, Followed::default());
+        let store = &*self.store;
+        let mut followed = Followed::default();
         for number in 1..self.position().segment {
             let follow = || match archived.contains(&store.current(), number)? {
                 true => Ok(Some((archived.stub(number)?, archived.follow_segment(number)?.2))),
@@ -74,7 +75,8 @@ impl Ledger {
 
     /// Adds what the objects of this log in `to` lack, if no stub names them. Other replicas have sent them.
     pub fn follow_unused(&self, to: &Destination, followed: &mut Followed) -> Result<()> {
-        let (archived, archived_end) = (self.store.archived(), self.archived_end()?);
+        let archived = self.store.archived();
+        let archived_end = self.archived_end()?;
         archived.archive()?.prepare(&to.place)?;
         for shelf in Shelf::all(to)? {
             for ((first_seq, end_seq), generations) in shelf.list()? {
@@ -147,10 +149,13 @@ impl ArchivedSegments<'_> {
     pub(super) fn follow_segment(&self, number: u32) -> Result<(Shelf, Listing, Arc<Stub>)> {
         let file_id =
             || self.store.segment(&self.store.current(), number as usize - 1).map(|it| it.file_id);
-        let (before, stub) = (file_id()?, self.read_stub(number)?);
+        let before = file_id()?;
+        let stub = self.read_stub(number)?;
         let shelf = Shelf::of_stub(self.archive()?, &stub)?;
-        let (mut listing, mut objects) = (shelf.list()?, stub.objects.clone());
-        let (mut lost, mut is_changed) = (Positions::default(), false);
+        let mut listing = shelf.list()?;
+        let mut objects = stub.objects.clone();
+        let mut lost = Positions::default();
+        let mut is_changed = false;
         for object in &mut objects {
             // The objects of an earlier move can have a later generation, and yet documents that were erased since.
             let due = &Positions::from_runs(object.missing.iter().copied());
@@ -163,7 +168,8 @@ impl ArchivedSegments<'_> {
                 )?
             {
                 lost.add(&next.erased);
-                (*object, is_changed) = (next.object, true);
+                *object = next.object;
+                is_changed = true;
             }
         }
         if !is_changed {

@@ -134,7 +134,8 @@ impl Ledger {
 
     /// The archived segments. `None` if the ledger has none.
     pub fn archived(&self) -> Result<Option<ArchivedPart>> {
-        let (store, archived) = (&*self.store, self.store.archived());
+        let store = &*self.store;
+        let archived = self.store.archived();
         store.retrying_unloaded(|view| {
             let Some(last) = archived.last(view)? else { return Ok(None) };
             let outline = archived.outline(last.number)?;
@@ -157,7 +158,8 @@ impl Ledger {
 
     /// Corrects the stubs with a damaged half. No read fails for them, because it uses the other half.
     pub fn mend_stubs(&self) -> Result<()> {
-        let (store, archived) = (&*self.store, self.store.archived());
+        let store = &*self.store;
+        let archived = self.store.archived();
         for number in 1..self.position().segment {
             let is_archived = archived.contains(&store.current(), number);
             let mend = |it: bool| it.then(|| archived.mend_stub(number)).transpose();
@@ -191,7 +193,8 @@ impl Ledger {
     /// The positions between which the first leaf at or after `time_us` is, as far as the stubs tell it. The range is within one
     /// chunk, or it begins after all archived segments and ends with `u64::MAX`.
     pub fn seqs_around(&self, time_us: i64) -> Result<Range<u64>> {
-        let (store, archived) = (&*self.store, self.store.archived());
+        let store = &*self.store;
+        let archived = self.store.archived();
         store.retrying_unloaded(|view| {
             let Some(last) = archived.last(view)? else { return Ok(0..u64::MAX) };
             let is_before = |segment: &Segment| {

@@ -67,7 +67,8 @@ impl Ledger {
     /// Moves the finished segment `number` to the archive. It must be durable, and so must a block after it. Returns false if
     /// this has to wait for another replica or for an erasure.
     pub fn send_segment(&self, number: u32, sending: &Sending<'_>) -> Result<bool> {
-        let (store, archived) = (&*self.store, self.store.archived());
+        let store = &*self.store;
+        let archived = self.store.archived();
         let segment = store.segment(&*store.loaded()?, number as usize - 1)?.clone();
         let trailer = segment.trailer;
         archived.archive()?.prepare(&sending.to.place)?;
@@ -98,7 +99,8 @@ impl Ledger {
     /// Replaces the stub of the last archived segment by its blocks. The objects stay in the archive. Returns false if no segment
     /// is archived, or if this has to wait for an erasure.
     pub fn bring_back(&self, cancel: &dyn Cancel) -> Result<bool> {
-        let (store, archived) = (&*self.store, self.store.archived());
+        let store = &*self.store;
+        let archived = self.store.archived();
         let _turn = archived.stubs.turn.lock();
         let view = store.current();
         let Some(last) = archived.last(&view)? else { return Ok(false) };
@@ -110,7 +112,8 @@ impl Ledger {
     /// Names `place` in the stubs of the segments whose objects the operator has copied there, after it has compared these with
     /// their hashes. The first stub changes last, so an interrupted call continues.
     pub fn readdress(&self, place: &Arc<Place>, cancel: &dyn Cancel) -> Result<()> {
-        let (store, archived) = (&*self.store, self.store.archived());
+        let store = &*self.store;
+        let archived = self.store.archived();
         let Some(last) = archived.last(&store.current())?.map(|last| last.number) else {
             return Ok(());
         };
@@ -156,7 +159,8 @@ impl Ledger {
 impl Move<'_> {
     fn run(&mut self) -> Result<bool> {
         let archived = self.store.archived();
-        let (store, trailer) = (self.store, self.segment.trailer);
+        let store = self.store;
+        let trailer = self.segment.trailer;
         let previous_hash =
             self.window.head(self.offset, trailer.footer_offset)?.header().previous_hash;
         let mut objects = Vec::new();
@@ -206,8 +210,10 @@ impl Move<'_> {
 
     /// Reads the blocks of the next object, and compares them with the tree.
     fn read_blocks(&mut self) -> Result<(Vec<Block>, Facts)> {
-        let (limit, mut raw_bytes) = (self.segment.trailer.footer_offset, 0);
-        let (mut blocks, mut facts) = (Vec::new(), Facts::default());
+        let limit = self.segment.trailer.footer_offset;
+        let mut raw_bytes = 0;
+        let mut blocks = Vec::new();
+        let mut facts = Facts::default();
         let object_bytes = self.store.archived().codec().object_bytes();
         while self.offset < limit && raw_bytes < object_bytes {
             let head = self.window.head(self.offset, limit)?;
@@ -229,7 +235,8 @@ impl Move<'_> {
     /// Makes sure that the archive has an object with these blocks, and returns its entry. `None` if another replica has to
     /// change it first.
     fn send(&mut self, blocks: &[Block], facts: &Facts) -> Result<Option<Object>> {
-        let (archived, shelf) = (self.store.archived(), &self.shelf);
+        let archived = self.store.archived();
+        let shelf = &self.shelf;
         let seqs = blocks[0].head.first_seq()..blocks[blocks.len() - 1].head.end_seq();
         let is_new = newest(&self.listing, &seqs).is_none();
         if is_new {
@@ -292,7 +299,8 @@ impl ArchivedSegments<'_> {
         stub: Arc<Stub>,
         cancel: &dyn Cancel,
     ) -> Result<bool> {
-        let (trailer, path) = (stub.outline.trailer, self.store.segment_path(number));
+        let trailer = stub.outline.trailer;
+        let path = self.store.segment_path(number);
         let is_hidden = || self.store.hidden.meets(trailer.first_seq, trailer.end_seq);
         if is_hidden() {
             return Ok(false);
@@ -327,7 +335,8 @@ impl ArchivedSegments<'_> {
         cancel: &dyn Cancel,
     ) -> Result<Segment> {
         let file = self.store.create_segment(path, number, SegmentKind::Plain)?;
-        let (mut index, mut offset) = (SparseIndex::default(), HEADER_BYTES as u64);
+        let mut index = SparseIndex::default();
+        let mut offset = HEADER_BYTES as u64;
         while offset < trailer.footer_offset {
             cancel.check()?;
             let head = window.head(offset, trailer.footer_offset)?;

@@ -141,7 +141,8 @@ impl Object {
 
 impl Header {
     fn new(keys: Option<(BackupKey, WrappedKey)>) -> Header {
-        let ((key, wrapped), mut bytes) = (keys.unzip(), Vec::new());
+        let (key, wrapped) = keys.unzip();
+        let mut bytes = Vec::new();
         (MAGIC, wrapped).put(&mut bytes);
         Header { bytes: bytes.into(), key }
     }
@@ -195,8 +196,10 @@ pub(super) struct ObjectCodec<'a> {
 
 impl<'a> ArchivedSegments<'a> {
     pub(super) fn codec(&self) -> ObjectCodec<'a> {
-        let (store, options) = (self.store, self.store.options());
-        let (vfs, first_segment) = (&**store.pool().vfs(), store.segment_path(1));
+        let store = self.store;
+        let options = self.store.options();
+        let vfs = &**store.pool().vfs();
+        let first_segment = store.segment_path(1);
         ObjectCodec { vfs, first_segment, collection: store.collection(), options }
     }
 }
@@ -219,14 +222,17 @@ impl ObjectCodec<'_> {
     }
 
     fn next_key(&self, current: Option<&WrappedKey>) -> Result<Option<(BackupKey, WrappedKey)>> {
-        let (encryption, path) = (self.vfs.encryption(), &self.first_segment);
+        let encryption = self.vfs.encryption();
+        let path = &self.first_segment;
         Ok(encryption.map(|it| it.next_backup_key(path, current)).transpose()?.flatten())
     }
 
     /// The object with these blocks.
     pub fn pack(&self, archive: &Archive, header: &Header, blocks: &[Block]) -> Result<Bytes> {
-        let (random, chunk_bytes) = (archive.random(), self.object_bytes() / CHUNKS_OF_OBJECT);
-        let (mut object, mut chunk) = (header.bytes.to_vec(), Vec::new());
+        let random = archive.random();
+        let chunk_bytes = self.object_bytes() / CHUNKS_OF_OBJECT;
+        let mut object = header.bytes.to_vec();
+        let mut chunk = Vec::new();
         for (at, block) in blocks.iter().enumerate() {
             chunk.extend_from_slice(&block.bytes);
             if chunk.len() as u64 >= chunk_bytes || at + 1 == blocks.len() {
@@ -258,7 +264,9 @@ impl ObjectCodec<'_> {
             (Some(wrapped), None) => Some(self.open_key(&wrapped, path)?),
         };
         let header = Header { bytes: object.slice(..object.len() - rest.len()), key };
-        let (mut chunks, mut blocks, mut start) = (Vec::new(), Vec::<Block>::new(), 0);
+        let mut chunks = Vec::new();
+        let mut blocks = Vec::<Block>::new();
+        let mut start = 0;
         while !rest.is_empty() {
             let length = u32::take(&mut rest).ok_or_else(|| malformed(start))?;
             let payload;
@@ -268,7 +276,8 @@ impl ObjectCodec<'_> {
                 Some(key) => key.decrypt(payload).ok_or_else(|| malformed(start))?.into(),
                 None => object.slice_ref(payload),
             };
-            let (first, end) = (blocks.len(), object.len() - rest.len());
+            let first = blocks.len();
+            let end = object.len() - rest.len();
             split_blocks(&plain, path, &mut blocks).map_err(|_| malformed(start))?;
             let (first, last) =
                 blocks.get(first).zip(blocks.last()).ok_or_else(|| malformed(start))?;
@@ -322,7 +331,8 @@ impl ObjectCodec<'_> {
 
     /// The blocks of the object at `path` without the documents `due`.
     pub fn without(&self, blocks: &[Block], path: &Path, due: &Positions) -> Result<Vec<Block>> {
-        let (is_due, mut erased) = (|seq| due.contains(seq), Vec::new());
+        let is_due = |seq| due.contains(seq);
+        let mut erased = Vec::new();
         let mut eraser = BlockEraser::new(self.options.clone(), &is_due);
         for block in blocks {
             if !due.meets(block.head.first_seq(), block.head.end_seq() - 1) {
@@ -340,7 +350,8 @@ impl ObjectCodec<'_> {
 
 /// Adds the blocks in `bytes` to `blocks`.
 fn split_blocks(bytes: &Bytes, path: &Path, blocks: &mut Vec<Block>) -> Result<()> {
-    let (mut window, mut start) = (window_of(bytes, path)?, 0);
+    let mut window = window_of(bytes, path)?;
+    let mut start = 0;
     while start < bytes.len() {
         let head = window.head(start as u64, bytes.len() as u64)?;
         let end = start + head.block_bytes() as usize;

@@ -85,7 +85,8 @@ impl Ledger {
     /// can name others for ever, for example after the settings have returned to an earlier place.
     pub fn newest_reference_at(&self, seq: u64) -> Result<Option<Reference>> {
         let Some(reference) = self.reference_at(seq)? else { return Ok(None) };
-        let (archived, view) = (self.store.archived(), self.store.current());
+        let archived = self.store.archived();
+        let view = self.store.current();
         let Some(segment) = archived.segment_at(&view, seq)? else { return Ok(Some(reference)) };
         let (shelf, _, stub) = archived.follow_segment(segment.number)?;
         archived.check_not_lost(reference.first_seq(), reference.end_seq())?;
@@ -96,7 +97,8 @@ impl Ledger {
 
     /// The reference to the archived segment that contains leaf `seq`.
     pub fn reference_at(&self, seq: u64) -> Result<Option<Reference>> {
-        let (store, archived) = (&*self.store, self.store.archived());
+        let store = &*self.store;
+        let archived = self.store.archived();
         if seq >= self.referable_end()? {
             return Ok(None);
         }
@@ -121,8 +123,10 @@ impl Ledger {
     /// Adds the segment of `reference`. A block must follow before the end of the ledger is stored. Returns `integrity_violation`
     /// if it does not continue this ledger.
     pub fn append_reference(&self, reference: &Reference) -> Result<()> {
-        let (store, outline) = (&*self.store, &reference.stub.outline);
-        let (trailer, appender) = (&outline.trailer, &mut *store.lock());
+        let store = &*self.store;
+        let outline = &reference.stub.outline;
+        let trailer = &outline.trailer;
+        let appender = &mut *store.lock();
         store.load_tail(appender)?;
         let mut view = View::clone(&store.current());
         let end = view.end;
@@ -151,7 +155,8 @@ impl Ledger {
     /// The number of records to which the ledger of a backup refers. A segment without records counts as one, because it needs the
     /// archive too. Until [`Ledger::align_archive`] has succeeded, references can follow copies, so this looks at all segments.
     pub fn referred_records(&self) -> Result<u64> {
-        let (store, archived) = (&*self.store, self.store.archived());
+        let store = &*self.store;
+        let archived = self.store.archived();
         let has_places = store.pool().archive().is_some_and(|archive| archive.has_places());
         if !has_places && self.archived_end()? == 0 {
             return Ok(0);
@@ -168,11 +173,13 @@ impl Ledger {
     /// Gives the ledger of a backup the references of its source, and checks their objects. Where the source has none for the same
     /// blocks, these are fetched from the archive. Returns whether this was done.
     pub fn align_archive(&self, source: &ArchivedSource<'_>) -> Result<bool> {
-        let (store, archived) = (&*self.store, self.store.archived());
+        let store = &*self.store;
+        let archived = self.store.archived();
         if source.end_seq == 0 && self.referred_records()? == 0 {
             return Ok(false);
         }
-        let (archive, _turn) = (archived.archive()?, archived.stubs.turn.lock());
+        let archive = archived.archive()?;
+        let _turn = archived.stubs.turn.lock();
         let count = self.position().segment.saturating_sub(1);
         let segment = |number: u32| store.segment(&store.current(), number as usize - 1).cloned();
 

@@ -48,7 +48,9 @@ impl Ledger {
             let mounted = archive.noting(archive.check_mounted(&to.place, &to.folder));
             mounted.map_err(|error| archived.of_former(&to.place, error))?;
         }
-        let (mut is_done, mut damage, mut own) = (true, Ok(()), BTreeSet::new());
+        let mut is_done = true;
+        let mut damage = Ok(());
+        let mut own = BTreeSet::new();
         let mut note = |changed: Result<bool>| {
             match changed {
                 Err(error) if error.code() == Code::Corrupt && damage.is_ok() => {
@@ -87,12 +89,15 @@ impl Ledger {
     /// Returns `corrupt` if the archive has an object from before the completed erasure of one of the records `erased`.
     pub fn check_not_returned(&self, erased: &Positions) -> Result<()> {
         let archived = self.store.archived();
-        let (store, view, mut next) = (&*self.store, self.store.current(), erased.first());
+        let store = &*self.store;
+        let view = self.store.current();
+        let mut next = erased.first();
         while let Some(seq) = next
             && let Some(segment) = archived.segment_at(&view, seq)?
         {
             next = erased.first_from(segment.trailer.end_seq);
-            let (archive, stub) = (archived.archive()?, archived.stub(segment.number)?);
+            let archive = archived.archive()?;
+            let stub = archived.stub(segment.number)?;
             let shelf = archive.noting(Shelf::of_stub(archive, &stub))?;
             let listing = archive.noting(shelf.list())?;
             let is_settled = |it: &&Object| {
@@ -111,9 +116,11 @@ impl Ledger {
 
     /// Returns `unavailable` if the place with the archived leaf `seq` does not answer.
     pub fn reach_archive(&self, seq: u64) -> Result<()> {
-        let (archived, view) = (self.store.archived(), self.store.current());
+        let archived = self.store.archived();
+        let view = self.store.current();
         let Some(segment) = archived.segment_at(&view, seq)? else { return Ok(()) };
-        let (archive, stub) = (archived.archive()?, archived.stub(segment.number)?);
+        let archive = archived.archive()?;
+        let stub = archived.stub(segment.number)?;
         archive.noting(Shelf::of_stub(archive, &stub).and_then(|shelf| shelf.list())).map(drop)
     }
 }
@@ -133,7 +140,8 @@ impl ArchivedSegments<'_> {
             return Ok(true);
         }
         let _turn = self.stubs.turn.lock();
-        let (mut outcome, mut used) = (Ok(true), None);
+        let mut outcome = Ok(true);
+        let mut used = None;
         if segment()?.archived.is_some() {
             let stub = self.stub(place as u32 + 1)?;
             let shelf = Shelf::of_stub(self.archive()?, &stub)?;
@@ -165,8 +173,10 @@ impl ArchivedSegments<'_> {
         change: &Change<'_>,
     ) -> Result<bool> {
         let Stub { outline, mut objects } = stub;
-        let (mut listing, mut settled) = (shelf.list()?, Vec::new());
-        let (mut is_changed, mut outcome) = (false, Ok(true));
+        let mut listing = shelf.list()?;
+        let mut settled = Vec::new();
+        let mut is_changed = false;
+        let mut outcome = Ok(true);
         for object in objects.iter_mut().filter(|it| change.meets(it.first_seq, it.end_seq)) {
             match self.change_object(shelf, &mut listing, object, change) {
                 Ok(Some(next)) => {
@@ -251,7 +261,9 @@ impl ArchivedSegments<'_> {
     /// Changes the objects on a shelf that no stub names.
     fn change_unused(&self, shelf: &Shelf, change: &Change<'_>) -> Result<bool> {
         let Change { due, renews_keys: renews_key, may_write, .. } = *change;
-        let (mut listing, mut settled, mut is_done) = (shelf.list()?, Vec::new(), true);
+        let mut listing = shelf.list()?;
+        let mut settled = Vec::new();
+        let mut is_done = true;
         for ((first_seq, end_seq), generations) in listing.clone() {
             if change.meets(first_seq, end_seq) && generations != [super::object::PURGED] {
                 let demand =

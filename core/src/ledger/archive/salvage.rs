@@ -27,8 +27,10 @@ impl Ledger {
     /// Copies the files of `source` into the folder of this empty ledger, and syncs them. Archived segments become local ones. `is_lost`
     /// says which errors of the archive mean that its bytes are lost. Purged objects count as lost too. Returns the leaves of lost chunks.
     pub fn salvage(&self, source: &Ledger, is_lost: &dyn Fn(&Error) -> bool) -> Result<Positions> {
-        let (target, from) = (&*self.store, &*source.store);
-        let (salvage, archived) = (LedgerSalvage { source: from, target }, from.archived());
+        let target = &*self.store;
+        let from = &*source.store;
+        let salvage = LedgerSalvage { source: from, target };
+        let archived = from.archived();
         target.headers.leaf_level.set(from.tree().has_leaf_level()?);
         let mut lost = Positions::default();
         for number in 1..=source.position().segment {
@@ -42,7 +44,8 @@ impl Ledger {
                 Ok(None) => salvage.copy_file(&old, &new, None)?,
             }
         }
-        let (vfs, tiles) = (target.pool().vfs(), target.tiles_dir());
+        let vfs = target.pool().vfs();
+        let tiles = target.tiles_dir();
         vfs.create_dir(&tiles).during("create", &tiles)?;
         for entry in list_found(&**vfs, &from.tiles_dir())? {
             let old = from.tiles_dir().join(&entry.name);
@@ -58,7 +61,8 @@ impl Ledger {
         if unless_corrupt(store.loaded())?.is_some() {
             return Ok(());
         }
-        let (appender, mut view) = (&mut *store.lock(), View::clone(&store.current()));
+        let appender = &mut *store.lock();
+        let mut view = View::clone(&store.current());
         let sound = (0..view.finished.len())
             .rev()
             .find_map(|place| store.segment(&view, place).ok().cloned());
@@ -109,7 +113,9 @@ impl LedgerSalvage<'_> {
     fn copy_unfinished(&self, number: u32) -> Result<()> {
         let LedgerSalvage { source, target } = *self;
         let (from, to) = (source.segment_path(number), target.segment_path(number));
-        let (mut index, mut offset, mut last) = (SparseIndex::default(), HEADER_BYTES as u64, None);
+        let mut index = SparseIndex::default();
+        let mut offset = HEADER_BYTES as u64;
+        let mut last = None;
         let mut walk = || -> Result<()> {
             let mut window = source.window(number, HOP_BYTES)?;
             loop {
@@ -136,7 +142,8 @@ impl LedgerSalvage<'_> {
     fn copy_file(&self, from: &Path, to: &Path, footer: Option<(u64, Vec<u8>)>) -> Result<()> {
         // If the file is missing, the copy lacks it too.
         let Some(old) = unless_corrupt(self.source.existing(from))? else { return Ok(()) };
-        let (new, length) = (self.target.new_file(to, &[])?, old.size().during("size", from)?);
+        let new = self.target.new_file(to, &[])?;
+        let length = old.size().during("size", from)?;
         let (length, footer) = footer.unwrap_or((length, Vec::new()));
         let mut bytes = Vec::new();
         for start in (0..length).step_by(STREAM_BYTES) {
@@ -165,7 +172,8 @@ impl LedgerSalvage<'_> {
         let (from, to) = (source.segment_path(number), target.segment_path(number));
         let (old, new) =
             (source.existing(&from)?, target.create_segment(&to, number, SegmentKind::Plain)?);
-        let (mut offset, mut lost) = (HEADER_BYTES as u64, Positions::default());
+        let mut offset = HEADER_BYTES as u64;
+        let mut lost = Positions::default();
         for object in &stub.objects {
             let ends =
                 object.chunks.iter().skip(1).map(|next| next.first_seq).chain([object.end_seq]);

@@ -140,12 +140,14 @@ impl Shelf {
     /// The shelf with the objects of `stub`. The place of the settings can have copies of them, or other objects with the same names
     /// that an earlier move of the segment has left.
     pub fn of_stub(archive: &Archive, stub: &Stub) -> Result<Shelf> {
-        let (address, folder) = (&stub.outline.place, &stub.outline.shelf);
+        let address = &stub.outline.place;
+        let folder = &stub.outline.shelf;
         let found = Shelf { place: archive.place_of(address, folder)?, folder: folder.clone() };
         if found.place.address() == address {
             return Ok(found);
         }
-        let ((same, later), all) = (found.count_copies(stub)?, stub.objects.len());
+        let (same, later) = found.count_copies(stub)?;
+        let all = stub.objects.len();
         if same == all {
             return Ok(found);
         }

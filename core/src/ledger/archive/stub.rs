@@ -103,7 +103,8 @@ impl Stub {
 
     /// The footer that readers see.
     pub fn footer(&self) -> Vec<u8> {
-        let (mut index, mut offset) = (SparseIndex::default(), HEADER_BYTES as u64);
+        let mut index = SparseIndex::default();
+        let mut offset = HEADER_BYTES as u64;
         for chunk in self.objects.iter().flat_map(|object| &object.chunks) {
             index.add(IndexEntry { first_seq: chunk.first_seq, block: chunk.first_block, offset });
             offset += u64::from(chunk.block_bytes);

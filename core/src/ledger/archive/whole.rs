@@ -40,7 +40,8 @@ impl WholeObject {
 impl Ledger {
     /// The object with leaf `seq`, if this is archived.
     pub fn object_at(&self, seq: u64) -> Result<Option<WholeObject>> {
-        let (store, archived) = (&*self.store, self.store.archived());
+        let store = &*self.store;
+        let archived = self.store.archived();
         store.retrying_unloaded(|view| {
             let Some(segment) = archived.segment_at(view, seq)? else { return Ok(None) };
             let stub = archived.stub(segment.number)?;

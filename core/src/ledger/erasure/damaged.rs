@@ -150,13 +150,15 @@ impl<'a> SegmentRewrite<'a> {
 impl Ledger {
     /// Returns `corrupt` if a local segment with one of these leaves has a wrong checksum. [`Ledger::erase`] passes over such damage.
     pub fn check_frames(&self, positions: &Positions) -> Result<()> {
-        let (store, view) = (&*self.store, self.store.loaded()?);
+        let store = &*self.store;
+        let view = self.store.loaded()?;
         for number in 1..=view.segment_count() {
             let seqs = store.seqs_of(&view, number)?;
             if !positions.meets(seqs.start, seqs.end) || store.archived().contains(&view, number)? {
                 continue;
             }
-            let (mut offset, limit) = (HEADER_BYTES as u64, store.blocks_end(&view, number)?);
+            let mut offset = HEADER_BYTES as u64;
+            let limit = store.blocks_end(&view, number)?;
             let mut window = store.window(number, STREAM_BYTES)?;
             while offset < limit {
                 let head = window.head(offset, limit)?;

@@ -75,7 +75,8 @@ impl Hidden {
     }
 
     fn change(&self, change: impl FnOnce(&mut Positions, &mut Positions)) {
-        let (mut hidden, mut lost) = (self.positions.write(), self.lost.write());
+        let mut hidden = self.positions.write();
+        let mut lost = self.lost.write();
         change(&mut hidden, &mut lost);
         lost.remove(&hidden);
         self.is_used.store(!hidden.is_empty() || !lost.is_empty(), Ordering::Release);

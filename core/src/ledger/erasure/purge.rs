@@ -51,7 +51,8 @@ impl Ledger {
 
 impl SegmentRewrite<'_> {
     fn purge(mut self) -> Result<()> {
-        let (store, number) = (self.store, self.number);
+        let store = self.store;
+        let number = self.number;
         let appender = &mut *store.lock();
         store.load_tail(appender)?;
         let mut view = View::clone(&store.current());
@@ -81,9 +82,11 @@ impl SegmentRewrite<'_> {
     /// Writes and syncs the erased copy of a segment whose blocks end at `limit`.
     fn write_purged(&mut self, window: &mut Window, limit: u64, path: &Path) -> Result<Trailer> {
         let file = self.store.create_segment(path, self.number, SegmentKind::Plain)?;
-        let (mut offset, mut target) = (HEADER_BYTES as u64, HEADER_BYTES as u64);
+        let mut offset = HEADER_BYTES as u64;
+        let mut target = HEADER_BYTES as u64;
         let mut index = SparseIndex::default();
-        let (mut last, mut tree) = (None::<BlockHead>, None);
+        let mut last = None::<BlockHead>;
+        let mut tree = None;
         while offset < limit {
             let after = last.as_ref().map(BlockHead::id);
             let (start, head) = window.next_head(offset, limit, after, self.at_damage)?;

@@ -60,7 +60,8 @@ impl Ledger {
     /// is called after each segment. Returns `corrupt` if a segment keeps its documents (`erasure/damaged.rs` lists the causes).
     /// Archived segments stay as they are (`archive/removal.rs`).
     pub fn erase(&self, positions: &Positions, finished: &dyn Fn()) -> Result<()> {
-        let (count, is_due) = (self.store.loaded()?.segment_count(), |seq| positions.contains(seq));
+        let count = self.store.loaded()?.segment_count();
+        let is_due = |seq| positions.contains(seq);
         SegmentRewrite::each(&self.store, count, &is_due, finished, |it| it.erase(positions))
     }
 }
@@ -135,7 +136,8 @@ impl<'a> SegmentCopy<'a> {
     /// Creates the file for a segment that begins with leaf `next_seq`.
     fn new(rewrite: SegmentRewrite<'a>, due: &'a Positions, next_seq: u64) -> Result<Self> {
         let SegmentRewrite { store, number, .. } = rewrite;
-        let (path, index) = (store.temporary_path(number), SparseIndex::default());
+        let path = store.temporary_path(number);
+        let index = SparseIndex::default();
         let file = store.create_segment(&path, number, SegmentKind::Rewritten)?;
         let (from, to) = (HEADER_BYTES as u64, HEADER_BYTES as u64);
         Ok(SegmentCopy { rewrite, file, path, due, from, to, index, last_block: None, next_seq })
@@ -153,8 +155,10 @@ impl<'a> SegmentCopy<'a> {
         let old_file_id = match is_finished {
             true => {
                 let old = store.segment(&view, number as usize - 1)?;
-                let (old_file_id, old) = (old.file_id, old.trailer);
-                let (footer_offset, entries) = (self.to, self.index.len());
+                let old_file_id = old.file_id;
+                let old = old.trailer;
+                let footer_offset = self.to;
+                let entries = self.index.len();
                 let trailer = Trailer { footer_offset, entries, ..old };
                 let footer = self.index.footer(&trailer);
                 self.file.write_all_at(&footer, self.to).during("write", &self.path)?;
@@ -203,7 +207,8 @@ impl<'a> SegmentCopy<'a> {
             }
             offset = start;
             (self.last_block, self.next_seq) = (Some(head.id()), head.end_seq());
-            let (first_seq, end) = (head.first_seq(), offset + head.block_bytes());
+            let first_seq = head.first_seq();
+            let end = offset + head.block_bytes();
             let is_due = self.due.meets(first_seq, head.end_seq() - 1);
             if is_due {
                 self.copy_bytes(window, unchanged_from, offset)?;

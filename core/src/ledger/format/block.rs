@@ -430,7 +430,8 @@ impl BlockBuilder {
         self.bodies.clear(SCRATCH_BYTES_KEPT);
         self.leaf_frame.clear();
         self.body_frame.clear();
-        (self.leaf_count, self.body_count) = (0, 0);
+        self.leaf_count = 0;
+        self.body_count = 0;
     }
 
     fn assemble(&self) -> Result<BlockFrames> {

@@ -99,7 +99,9 @@ impl SparseIndex {
         head: Hash,
     ) -> Option<Trailer> {
         let IndexEntry { first_seq, block: first_block, .. } = self.first()?;
-        let (entries, blocks, purged) = (self.len(), next_block - first_block, false);
+        let entries = self.len();
+        let blocks = next_block - first_block;
+        let purged = false;
         Some(Trailer {
             footer_offset,
             entries,

@@ -179,7 +179,8 @@ pub(in crate::ledger) fn borrow_leaf(
 /// must have read the leaf, which validates the entry.
 pub(in crate::ledger) fn commitment_in(raw: &[u8], count: usize, index: usize) -> Option<Hash> {
     let entry = find_entry(raw, count, index)?;
-    let (flags, more) = (*entry.first()?, *entry.get(1)?);
+    let flags = *entry.first()?;
+    let more = *entry.get(1)?;
     match flags & HAS_MORE != 0 && more & HAS_COMMITMENT != 0 {
         true => entry.last_chunk().copied(),
         false => None,

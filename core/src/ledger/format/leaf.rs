@@ -190,7 +190,8 @@ impl BorrowedLeaf<'_> {
         }
         let BorrowedBody::Live { owner, body } = self.body else { return true };
         let Some((key, document)) = split_keyed(body) else { return false };
-        (self.key, self.body) = (Some(key), BorrowedBody::Live { owner, body: document });
+        self.key = Some(key);
+        self.body = BorrowedBody::Live { owner, body: document };
         true
     }
 
@@ -307,9 +308,11 @@ impl StoredLeaf {
     fn split_body(&mut self) -> bool {
         let Slot::Live { body, .. } = &mut self.slot else { return true };
         let Some((key, document)) = split_keyed(body) else { return false };
-        let (key, document) = (body.slice_ref(key), body.slice_ref(document));
+        let key = body.slice_ref(key);
+        let document = body.slice_ref(document);
         *body = document;
-        (self.key, self.is_key_in_body) = (Some(key), true);
+        self.key = Some(key);
+        self.is_key_in_body = true;
         true
     }
 

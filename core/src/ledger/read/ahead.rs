@@ -44,7 +44,8 @@ impl ReadAhead {
             self.spare = spent.into();
         }
         self.note(first_seq + frame.first_leaf, frame.count as u64);
-        let (key, cache) = ((place.file_id, place.offset + frame.offset), store.cache());
+        let key = (place.file_id, place.offset + frame.offset);
+        let cache = store.cache();
         if let Some(raw) = cache.get(key) {
             return Ok(raw);
         }
@@ -76,7 +77,8 @@ impl ReadAhead {
         frame: &FrameRef,
         is_long: bool,
     ) -> Result<Bytes> {
-        let (offset, size) = (place.offset + frame.offset, frame.stored_bytes);
+        let offset = place.offset + frame.offset;
+        let size = frame.stored_bytes;
         if size as u64 > AHEAD_BYTES {
             return store.read_frame(place, frame);
         }
@@ -93,7 +95,8 @@ impl ReadAhead {
                 // The fault may be in a later frame, which the scan may not need.
                 return store.read_frame(place, frame);
             }
-            (self.file_id, self.start) = (place.file_id, offset);
+            self.file_id = place.file_id;
+            self.start = offset;
         }
         let at = (offset - self.start) as usize;
         let stored = &self.bytes[at..at + size];

@@ -27,7 +27,9 @@ impl Ledger {
             Error::corrupt(self.store.dir(), 0, what)
         };
         let mut frontier = self.store.tree().frontier(seqs.start)?;
-        let (mut leaves, mut checked, mut bytes) = (Vec::new(), 0, 0);
+        let mut leaves = Vec::new();
+        let mut checked = 0;
+        let mut bytes = 0;
         for leaf in self.iter(seqs.start, true).for_hashing() {
             let leaf = leaf?;
             let seq = leaf.seq;

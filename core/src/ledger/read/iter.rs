@@ -51,7 +51,10 @@ impl LedgerIter {
         from_seq: u64,
         with_bodies: bool,
     ) -> LedgerIter {
-        let (view, block, failed_seq, is_for_hashing) = (None, None, None, false);
+        let view = None;
+        let block = None;
+        let failed_seq = None;
+        let is_for_hashing = false;
         LedgerIter { store, view, seq: from_seq, with_bodies, is_for_hashing, block, failed_seq }
     }
 
@@ -92,7 +95,9 @@ impl LedgerIter {
             Err(_) => self.store.next_block_after(&view, seq)?.unwrap_or(view.end.end_seq),
         };
         let next = next.max(seq + 1);
-        (self.view, self.block, self.seq) = (Some(view), None, next);
+        self.view = Some(view);
+        self.block = None;
+        self.seq = next;
         Ok(seq..next)
     }
 
@@ -152,7 +157,8 @@ impl Iterator for LedgerIter {
 impl OpenBlock {
     fn find(store: &Store, view: &View, seq: u64) -> Result<OpenBlock> {
         let (head, place) = store.find(view, Wanted::Seq(seq))?;
-        let (number, offset) = (place.number, place.offset);
+        let number = place.number;
+        let offset = place.offset;
         let windows = store.window(number, STREAM_BYTES)?.twice();
         Ok(OpenBlock { number, offset, head, windows, frames: [None, None] })
     }

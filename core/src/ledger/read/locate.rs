@@ -38,7 +38,8 @@ impl Store {
         let Some(tail) = view.tail.as_mut().filter(|tail| tail.index.is_none()) else {
             return Ok(());
         };
-        let (number, file_id) = (tail.number, tail.file_id);
+        let number = tail.number;
+        let file_id = tail.file_id;
         let mut window = self.window(number, HOP_BYTES)?;
         match purged_trailer(&mut window, &view.end)? {
             Some(trailer) => view.replace(Segment::new(number, file_id, trailer)),
@@ -133,7 +134,8 @@ impl Store {
         if end.segment == 0 || !self.headers.is_rewritten(end.segment, window)? {
             return Ok(end.offset);
         }
-        let (mut offset, limit) = (HEADER_BYTES as u64, window.file_bytes());
+        let mut offset = HEADER_BYTES as u64;
+        let limit = window.file_bytes();
         let mut last_id = None;
         while offset < limit {
             let head = match window.head(offset, limit) {
@@ -241,7 +243,9 @@ impl Store {
         if let Some(tail) = &view.tail
             && let Some(entry) = tail.index.as_ref().and_then(|index| index.find(wanted))
         {
-            let (number, file_id, limit) = (tail.number, tail.file_id, view.end.offset);
+            let number = tail.number;
+            let file_id = tail.file_id;
+            let limit = view.end.offset;
             return Ok(BlockAddress { number, file_id, offset: entry.offset, limit });
         }
         if let Some(damaged) = self.damaged_start(view, wanted)? {
@@ -249,13 +253,16 @@ impl Store {
         }
         let segment = self.segment_with(view, wanted)?;
         let entry = self.footer_entry(segment, wanted)?;
-        let (offset, limit) = (entry.offset, segment.trailer.footer_offset);
+        let offset = entry.offset;
+        let limit = segment.trailer.footer_offset;
         Ok(BlockAddress { number: segment.number, file_id: segment.file_id, offset, limit })
     }
 
     /// The finished segment with the target. The damage of other segments does not matter.
     fn segment_with<'v>(&self, view: &'v View, wanted: Wanted) -> Result<&'v Arc<Segment>> {
-        let (mut low, mut high, mut damage) = (0, view.finished.len(), None);
+        let mut low = 0;
+        let mut high = view.finished.len();
+        let mut damage = None;
         // The segments from `middle` until `place` are damaged.
         let mut middle = high / 2;
         let mut place = middle;
@@ -303,7 +310,9 @@ impl Store {
                 wanted.reached(trailer.end_seq, trailer.first_block + trailer.blocks)
             }
         };
-        let (number, file_id, limit) = (tail.number, tail.file_id, view.end.offset);
+        let number = tail.number;
+        let file_id = tail.file_id;
+        let limit = view.end.offset;
         Ok(is_reached.then_some(BlockAddress { number, file_id, offset, limit }))
     }
 
@@ -401,7 +410,8 @@ fn walk(
                 let after = last.as_ref().map(BlockHead::id);
                 let next = window.find_head(offset + 1, end.offset, after)?;
                 let Some((next, head)) = next else { return Ok(index) };
-                let (first_seq, block) = (head.first_seq(), head.id());
+                let first_seq = head.first_seq();
+                let block = head.id();
                 index.add(IndexEntry { first_seq, block, offset: next });
                 offset = next + head.block_bytes();
                 last = Some(head);

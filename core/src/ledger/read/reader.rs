@@ -35,9 +35,13 @@ pub struct LedgerReader {
 
 impl LedgerReader {
     pub(in crate::ledger) fn new(store: Arc<Store>) -> LedgerReader {
-        let (frames, ahead) = ([None, None], ReadAhead::default());
-        let (view, block, held) = (None, None, 0..0);
-        let (is_hidden, shows_hidden) = (false, false);
+        let frames = [None, None];
+        let ahead = ReadAhead::default();
+        let view = None;
+        let block = None;
+        let held = 0..0;
+        let is_hidden = false;
+        let shows_hidden = false;
         LedgerReader { store, view, block, frames, held, is_hidden, shows_hidden, ahead }
     }
 
@@ -154,7 +158,8 @@ impl LedgerReader {
 
     /// Loads the block and the frames of the leaf at `seq`, unless they are the remembered ones.
     fn load(&mut self, seq: u64, with_body: bool) -> Result<()> {
-        (self.held, self.is_hidden) = (0..0, false);
+        self.held = 0..0;
+        self.is_hidden = false;
         let holds = |(head, _): &&(BlockHead, _)| head.first_seq() <= seq && seq < head.end_seq();
         if self.block.as_ref().filter(holds).is_none() {
             self.frames = [None, None];

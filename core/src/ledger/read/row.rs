@@ -71,7 +71,8 @@ pub(in crate::ledger) fn encode(leaf: &StoredLeaf, end_seq: u64) -> Option<Bytes
 /// twice.
 fn in_one_allocation(parts: [&[u8]; 5]) -> Bytes {
     fn sized<const BYTES: usize>(parts: [&[u8]; 5]) -> Bytes {
-        let (mut owner, mut end) = ([0; BYTES], 0);
+        let mut owner = [0; BYTES];
+        let mut end = 0;
         for part in parts {
             owner[end..end + part.len()].copy_from_slice(part);
             end += part.len();
@@ -113,7 +114,9 @@ pub(in crate::ledger) fn decode(row: Bytes, key: &[u8]) -> Option<CachedRecord> 
         end += size;
         Some(start..end)
     };
-    let (own_key, txn, actor) = (text(0)?, text(1), text(2));
+    let own_key = text(0)?;
+    let txn = text(1);
+    let actor = text(2);
     if row.get(own_key.clone())? != key {
         return None;
     }

@@ -99,7 +99,8 @@ impl Store {
         body_len: u64,
         leaf: u64,
     ) -> Result<Slot> {
-        let ((file, path), offset) = (self.segment_file(place)?, place.offset + frame.offset);
+        let (file, path) = self.segment_file(place)?;
+        let offset = place.offset + frame.offset;
         let bytes = first_bytes(&mut buffers.stored, frame.stored_bytes);
         read_exact(&*file, &path, offset, bytes)?;
         check_frame(bytes, frame, &path, offset)?;
@@ -118,7 +119,8 @@ impl Store {
 
     /// The raw bytes of a frame, from the file.
     pub fn read_frame(&self, place: BlockAddress, frame: &FrameRef) -> Result<Bytes> {
-        let ((file, path), offset) = (self.segment_file(place)?, place.offset + frame.offset);
+        let (file, path) = self.segment_file(place)?;
+        let offset = place.offset + frame.offset;
         let mut stored = vec![0; frame.stored_bytes];
         read_exact(&*file, &path, offset, &mut stored)?;
         check_frame(&stored, frame, &path, offset)?;

@@ -12,7 +12,8 @@ use crate::error::Code;
 
 #[test]
 fn a_copy_grows_to_any_block_and_has_segments_of_its_own() {
-    let (bench, other) = (Bench::new(3_000, 300), Bench::new(5_000, 300));
+    let bench = Bench::new(3_000, 300);
+    let other = Bench::new(5_000, 300);
     let source = bench.open(Default::default());
     for count in 1..40 {
         add(&source, count % 7 + 1, Sample::any);
@@ -53,7 +54,8 @@ fn a_file_that_a_purge_has_just_replaced_is_read_again() {
     assert!(end.segment > 3, "{end:?}");
     // After each rename the new file exists, but the purge has not published it yet.
     let copies: Arc<Mutex<Vec<_>>> = Arc::default();
-    let (from, into) = (source.clone(), copies.clone());
+    let from = source.clone();
+    let into = copies.clone();
     bench.disk.observe(Some(Arc::new(move |_, op| {
         if op.kind == OpKind::SyncDir {
             let from = from.clone();

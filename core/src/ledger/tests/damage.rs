@@ -285,7 +285,8 @@ fn blocks_in_a_wrong_order_are_not_corrected() {
     assert!(ledger.position().segment > 1);
     let path = ledger.store.segment_path(1);
     let whole = bench.disk.read_file(&path);
-    let (mut blocks, mut at) = (Vec::new(), HEADER_BYTES);
+    let mut blocks = Vec::new();
+    let mut at = HEADER_BYTES;
     while whole[at + 4..at + 8] == *b"BLCK" {
         let length = u32::from_le_bytes(*whole[at + 12..].first_chunk().expect("a block head"));
         blocks.push(&whole[at..at + length as usize]);

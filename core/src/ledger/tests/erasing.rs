@@ -95,7 +95,8 @@ fn an_erasure_removes_only_the_named_documents() {
     for has_leaf_level in HAS_LEAF_LEVEL {
         let (bench, ledger) = build(has_leaf_level);
         let before = ledger.sync().expect("a working disk");
-        let (hashes, erased) = (leaf_hashes(&ledger), some(&ledger));
+        let hashes = leaf_hashes(&ledger);
+        let erased = some(&ledger);
         assert_readers_obey(&ledger, &Positions::default());
         let mut begun = ledger.iter(0, true);
         begun.next().expect("a leaf").expect("readable");
@@ -141,7 +142,8 @@ fn an_erasure_removes_only_the_named_documents() {
 fn an_erasure_can_be_interrupted_anywhere() {
     let (bench, ledger) = build(false);
     let position = ledger.sync().expect("a working disk");
-    let (hashes, erased) = (leaf_hashes(&ledger), some(&ledger));
+    let hashes = leaf_hashes(&ledger);
+    let erased = some(&ledger);
     bench.disk.sync_dir(&dir()).expect("a working disk");
     let on = |disk| {
         let mut bench = Bench::on(disk, 9_000, 512);
@@ -230,7 +232,8 @@ fn blocks_are_added_while_documents_are_removed() {
 fn a_copy_never_gets_hidden_documents() {
     for has_leaf_level in HAS_LEAF_LEVEL {
         let (_, ledger) = build(has_leaf_level);
-        let (hashes, erased) = (leaf_hashes(&ledger), some(&ledger));
+        let hashes = leaf_hashes(&ledger);
+        let erased = some(&ledger);
         ledger.hide(&erased);
         let mut other = Bench::new(9_000, 512);
         other.options.compression = Compression::None;
@@ -244,7 +247,8 @@ fn a_copy_never_gets_hidden_documents() {
 fn an_erasure_corrects_a_wrong_byte_first() {
     let (bench, ledger) = build(false);
     let position = ledger.sync().expect("a working disk");
-    let (hashes, erased) = (leaf_hashes(&ledger), some(&ledger));
+    let hashes = leaf_hashes(&ledger);
+    let erased = some(&ledger);
     // The first segment ends before this document.
     let path = ledger.store.segment_path(2);
     let text = bench.disk.read_file(&path);
@@ -259,7 +263,8 @@ fn an_erasure_corrects_a_wrong_byte_first() {
 #[test]
 fn a_purge_can_follow_an_erasure() {
     let (bench, ledger) = build(false);
-    let (hashes, erased) = (leaf_hashes(&ledger), some(&ledger));
+    let hashes = leaf_hashes(&ledger);
+    let erased = some(&ledger);
     let before = ledger.sync().expect("a working disk");
     ledger.hide(&erased);
     ledger.erase(&erased, &|| ()).expect("a sound ledger");

@@ -97,7 +97,8 @@ fn a_copy_has_the_bytes_that_a_ledger_of_its_kind_would_have_written() {
     for from in HAS_LEAF_LEVEL {
         for into in HAS_LEAF_LEVEL {
             // A backup can get its first blocks from a ledger of one kind and later ones from the other.
-            let (first, later) = (options().create(!from), options().create(from));
+            let first = options().create(!from);
+            let later = options().create(from);
             fill(&first, counts[..4].iter().copied());
             fill(&later, counts);
             let bench = options();

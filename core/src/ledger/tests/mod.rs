@@ -74,7 +74,9 @@ impl Sample {
         match seq % 11 {
             0 => {
                 sample.kind = LeafKind::Genesis;
-                (sample.key, sample.revision, sample.schema) = (None, None, None);
+                sample.key = None;
+                sample.revision = None;
+                sample.schema = None;
             }
             1 => sample.txn = Some(vec![seq as u8; 16]),
             2 => sample.actor = Some("Käthe".to_owned()),
@@ -218,7 +220,8 @@ fn naive_root(leaves: &[Hash]) -> Hash {
 }
 
 fn verify_all(ledger: &Ledger, threads: usize) -> (VerifySummary, Vec<Fault>, u64) {
-    let (mut faults, mut seen) = (Vec::new(), 0);
+    let mut faults = Vec::new();
+    let mut seen = 0;
     let each = &mut |leaves: &[StoredLeaf]| {
         seen += leaves.len() as u64;
         Ok(())

@@ -24,7 +24,8 @@ fn naive_path(leaves: &[Hash], index: usize) -> Vec<Hash> {
 
 /// Compares the proofs of the first `size` leaves.
 fn assert_proofs(ledger: &Ledger, leaves: &[Hash], size: usize) {
-    let (tiles, whole) = (ledger.tiles(), size as u64);
+    let tiles = ledger.tiles();
+    let whole = size as u64;
     assert_eq!(root_at(&tiles, whole).expect("readable"), naive_root(&leaves[..size]));
     for index in [0, size / 2, size * 5 % 7 * size / 7, size - 1] {
         let path = inclusion_path(&tiles.path(), index as u64, whole).expect("readable");
@@ -61,7 +62,8 @@ fn proofs_of_every_size_are_those_of_a_plain_tree_for_small_long_mixed_and_erase
         for size in sample(4, 1..=leaves.len()) {
             assert_proofs(&ledger, &leaves, size);
         }
-        let (size, root) = (leaves.len() as u64, naive_root(&leaves));
+        let size = leaves.len() as u64;
+        let root = naive_root(&leaves);
         for old in sample(7, 1..leaves.len()) {
             let path = consistency_path(&ledger.tiles(), old as u64, size).expect("readable");
             let old_root = naive_root(&leaves[..old]);
@@ -91,7 +93,8 @@ fn a_proof_reads_no_long_document() {
     for count in [3, 40, 7] {
         add(&ledger, count, |seq| Sample::record(seq, LONG(seq)));
     }
-    let (leaves, position) = (leaf_hashes(&ledger), ledger.position());
+    let leaves = leaf_hashes(&ledger);
+    let position = ledger.position();
     damage_bodies(&bench, &ledger, position);
     let ledger = bench.open(position);
     ledger.read(5).expect_err("its document is damaged");
@@ -106,7 +109,8 @@ fn damaged_documents_do_not_prevent_new_blocks() {
         for count in [count, 2] {
             add(&ledger, count, |seq| Sample::record(seq, SMALL(seq)));
         }
-        let (leaves, position) = (leaf_hashes(&ledger), ledger.position());
+        let leaves = leaf_hashes(&ledger);
+        let position = ledger.position();
         damage_bodies(&bench, &ledger, position);
         let ledger = bench.open(position);
         ledger.cut().expect("whole files");
@@ -129,7 +133,8 @@ fn damaged_documents_do_not_prevent_consistency_proofs_between_the_ends_of_block
         add(&ledger, count, |seq| Sample::record(seq, SMALL(seq)));
         ends.push(ledger.position().end_seq);
     }
-    let (leaves, position) = (leaf_hashes(&ledger), ledger.position());
+    let leaves = leaf_hashes(&ledger);
+    let position = ledger.position();
     damage_bodies(&bench, &ledger, position);
     let ledger = bench.open(position);
     for (place, new) in ends.iter().enumerate() {
@@ -147,7 +152,8 @@ fn a_wrong_hash_of_any_leaf_is_found_before_it_is_exported() {
         let ledger = Bench::new(1 << 20, 512).create(has_leaf_level);
         for count in [20, 1, 28] {
             add(&ledger, count, |seq| Sample::record(seq, SMALL(seq)));
-            let (mut hashes, tiles) = (leaf_hashes(&ledger), ledger.tiles());
+            let mut hashes = leaf_hashes(&ledger);
+            let tiles = ledger.tiles();
             for seq in 0..hashes.len() {
                 tiles.check_tile(0, 0, &hashes).expect("they are right");
                 hashes[seq][0] ^= 1;

@@ -55,7 +55,8 @@ fn assert_purge_keeps_the_tree(has_leaf_level: bool) {
     let bench = Bench::new(20_000, 512);
     let (ledger, before) = build_with(&bench, has_leaf_level);
     let hashes = leaf_hashes(&ledger);
-    let (summary, iter) = (assert_sound(&ledger), ledger.iter(0, true));
+    let summary = assert_sound(&ledger);
+    let iter = ledger.iter(0, true);
     ledger.purge_bodies().expect("a sound ledger");
     assert_purged(&bench, &ledger, &hashes);
     assert_eq!(assert_sound(&ledger), summary);
@@ -119,7 +120,8 @@ fn a_purge_refuses_blocks_that_differ_from_the_tiles() {
         let bench = Bench::new(20_000, 512);
         let (ledger, position) = build_with(&bench, has_leaf_level);
         let hashes = leaf_hashes(&ledger);
-        let (path, offset) = (dir().join(tiles), 64 + 32 * index);
+        let path = dir().join(tiles);
+        let offset = 64 + 32 * index;
         bench.disk.flip(&path, offset, 1);
         let ledger = bench.open(position);
         assert_eq!(ledger.purge_bodies().expect_err("damage").code(), Code::Corrupt);
@@ -172,14 +174,16 @@ fn leaves_and_their_hashes_are_readable_while_a_purge_replaces_the_files() {
     for _ in 0..30 {
         add(&writer, 5, |seq| Sample::record(seq, 200));
     }
-    let (hashes, end) = (leaf_hashes(&writer), writer.position());
+    let hashes = leaf_hashes(&writer);
+    let end = writer.position();
     // This ledger has nothing in its cache.
     let ledger = Arc::new(bench.open(end));
     let mut begun = ledger.iter(0, true);
     begun.next().expect("a leaf").expect("readable");
     // After each rename the new file exists, but the purge has not published it yet.
     let readers: Arc<Mutex<Vec<_>>> = Arc::default();
-    let (from, into) = (ledger.clone(), readers.clone());
+    let from = ledger.clone();
+    let into = readers.clone();
     bench.disk.observe(Some(Arc::new(move |_, op| {
         if op.kind == OpKind::SyncDir {
             let from = from.clone();

@@ -70,7 +70,8 @@ fn headers_are_found_by_block_and_by_leaf_and_chain_to_each_other() {
             let found = ledger.header_of_seq(seq).expect("readable");
             assert_eq!(found, Some((header.clone(), hash)));
         }
-        (previous, first_seq) = (hash, seq + 1);
+        previous = hash;
+        first_seq = seq + 1;
     }
     assert_eq!(previous, ledger.position().head);
     assert_eq!(first_seq, ledger.position().end_seq);
@@ -136,7 +137,8 @@ fn several_blocks_may_be_sealed_before_the_first_is_appended() {
         ledger.append(block).expect("in order");
     }
     assert_eq!(ledger.position().end_seq, 16);
-    let (early, late) = (seal(&ledger, 1, make), seal(&ledger, 1, make));
+    let early = seal(&ledger, 1, make);
+    let late = seal(&ledger, 1, make);
     ledger.append(late.expect("a good seal")).expect_err("out of order");
     ledger.append(early.expect("a good seal")).expect("in order");
     ledger.unseal();

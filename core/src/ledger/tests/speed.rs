@@ -85,7 +85,9 @@ fn measures_reads_from_the_processor_cache() {
 fn measures_sealing_appending_and_reading() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let ledger = open_real(&dir, 512 << 20);
-    let (mut seal_ns, mut append_ns, mut raw) = (0, 0, 0);
+    let mut seal_ns = 0;
+    let mut append_ns = 0;
+    let mut raw = 0;
     for _ in 0..RECORDS / BLOCK {
         let first = ledger.sealed_end_seq();
         let samples: Vec<Sample> = (first..first + BLOCK).map(sample).collect();

@@ -113,7 +113,8 @@ fn proofs_are_made_of_the_tiles() {
     for count in [1, 5, 250, 13, 300] {
         add(&ledger, count, |seq| Sample::record(seq, 20));
     }
-    let (leaves, tiles) = (leaf_hashes(&ledger), ledger.tiles());
+    let leaves = leaf_hashes(&ledger);
+    let tiles = ledger.tiles();
     let size = leaves.len() as u64;
     let root = naive_root(&leaves);
     for index in (0..size).step_by(7) {
@@ -153,9 +154,11 @@ fn a_ledger_without_half_levels_gets_them_only_when_its_tiles_are_rebuilt() {
     };
     assert_eq!(names(), ["0.dat", "1.dat"]);
     assert_sound(&ledger);
-    let (leaves, size) = (leaf_hashes(&ledger), ledger.position().end_seq);
+    let leaves = leaf_hashes(&ledger);
+    let size = ledger.position().end_seq;
     let prove_all = || {
-        let (root, tiles) = (naive_root(&leaves), ledger.tiles());
+        let root = naive_root(&leaves);
+        let tiles = ledger.tiles();
         for index in (0..size).step_by(31) {
             let path = inclusion_path(&tiles.path(), index, size).expect("whole");
             verify_inclusion(&leaves[index as usize], index, size, &path, &root).expect("a proof");

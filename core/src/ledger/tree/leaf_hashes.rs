@@ -70,7 +70,8 @@ impl MerkleTree<'_> {
                 continue;
             }
             let (head, place) = self.store.find(view, Wanted::Seq(seq))?;
-            let (first_seq, header_seq) = (head.first_seq(), head.end_seq() - 1);
+            let first_seq = head.first_seq();
+            let header_seq = head.end_seq() - 1;
             let end = range.end.min(header_seq);
             self.read_for_hash(&head, place, seq - first_seq..end - first_seq, &mut leaves)?;
             if range.end > header_seq {
@@ -95,7 +96,8 @@ impl MerkleTree<'_> {
         wanted: Range<u64>,
         leaves: &mut Vec<StoredLeaf>,
     ) -> Result<()> {
-        let (mut leaf_frame, mut body_frame) = (None, None);
+        let mut leaf_frame = None;
+        let mut body_frame = None;
         for leaf in wanted {
             let (frame, raw) = hold(&mut leaf_frame, head, FrameKind::Leaves, leaf, |frame| {
                 self.store.frame(place, frame)

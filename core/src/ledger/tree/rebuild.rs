@@ -65,7 +65,8 @@ impl Ledger {
     /// Rebuilds the tiles from the leaves. Blocks can be added meanwhile. Returns `corrupt` if leaves and
     /// headers do not match; the old tiles are then kept. The last leaves are read under the appender's lock.
     pub fn rebuild_tiles(&self) -> Result<()> {
-        let (levels, frontier) = (BTreeMap::new(), Frontier::new());
+        let levels = BTreeMap::new();
+        let frontier = Frontier::new();
         TileRebuild { store: &self.store, levels, frontier }.run()?;
         self.store.pool().damages().repaired(|file| file.starts_with(self.store.tiles_dir()));
         Ok(())
@@ -83,7 +84,8 @@ struct TileRebuild<'a> {
 impl TileRebuild<'_> {
     /// Writes all tile files again from the leaves, and replaces the old ones.
     fn run(mut self) -> Result<()> {
-        let (store, dir) = (self.store, self.store.tiles_dir());
+        let store = self.store;
+        let dir = self.store.tiles_dir();
         if store.current().end.end_seq == 0 {
             return Ok(());
         }

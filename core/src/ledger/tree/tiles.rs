@@ -208,7 +208,8 @@ impl NodeAddress {
         if index >= size.checked_shr(height.into()).unwrap_or(0) {
             return Err(Error::invalid(format!("a log of {size} leaves has no such node")));
         }
-        let (level, above) = (height / HALF_HEIGHT, height % HALF_HEIGHT);
+        let level = height / HALF_HEIGHT;
+        let above = height % HALF_HEIGHT;
         let first = index << above;
         let tile = first / HALF_WIDTH;
         let width = (hashes_at(level, size) - tile * HALF_WIDTH).min(HALF_WIDTH);

@@ -48,7 +48,9 @@ impl Start {
         let hidden = located.as_ref().err().map(|error| {
             let (path, offset) = error.place().unwrap_or((store.dir(), None));
             let what = format!("the position of block {block} is unknown: {}", error.detail());
-            let (kind, path, offset) = (FaultKind::Damaged, path.to_owned(), offset.unwrap_or(0));
+            let kind = FaultKind::Damaged;
+            let path = path.to_owned();
+            let offset = offset.unwrap_or(0);
             Fault { kind, path, offset, block: Some(block), seq: None, what }
         });
         let Some((head, place)) = missing_is_none(located)? else {
@@ -66,7 +68,9 @@ impl Start {
                 let path = store.tree().lowest_tiles(header_seq)?;
                 let what =
                     format!("the tiles do not give the root in the header of block {before}");
-                let (kind, block, seq) = (FaultKind::Damaged, Some(before), None);
+                let kind = FaultKind::Damaged;
+                let block = Some(before);
+                let seq = None;
                 fault(Fault { kind, path, offset: 0, block, seq, what });
                 None
             }
@@ -76,7 +80,9 @@ impl Start {
                 None
             }
         };
-        let (segment, seq, head) = (place.number, head.end_seq(), head.hash());
+        let segment = place.number;
+        let seq = head.end_seq();
+        let head = head.hash();
         Ok(Start { segment, block, seq, head, frontier })
     }
 }
@@ -151,7 +157,8 @@ impl<'a> Auditor<'a> {
         self.whole &= found.faults.is_empty();
         for inner in &found.faults {
             let mut outer = block_fault(job, 0, &inner.what);
-            (outer.offset, outer.seq) = (inner.offset, inner.seq);
+            outer.offset = inner.offset;
+            outer.seq = inner.seq;
             fault(outer);
         }
         for leaf in found.leaves.iter().filter(|_| job.purged) {
@@ -199,7 +206,8 @@ impl<'a> Auditor<'a> {
     /// Skips leaves that are in no readable block.
     fn skip_to(&mut self, seq: u64, (path, offset): Lost, fault: Report<'_>) -> Result<()> {
         let what = format!("leaves {} to {} are lost", self.seq, seq - 1);
-        let (kind, first) = (FaultKind::Missing, Some(self.seq));
+        let kind = FaultKind::Missing;
+        let first = Some(self.seq);
         fault(Fault { kind, path, offset, block: None, seq: first, what });
         self.whole = false;
         self.tree.add_lost(self.seq..seq, fault)?;
@@ -228,7 +236,9 @@ impl<'a> Auditor<'a> {
             ];
             for (name, _) in facts.into_iter().filter(|(_, agrees)| !agrees) {
                 let what = format!("the ledger's {name} differs from the restart point");
-                let (kind, path, offset) = (FaultKind::Damaged, path.clone(), end.offset);
+                let kind = FaultKind::Damaged;
+                let path = path.clone();
+                let offset = end.offset;
                 fault(Fault { kind, path, offset, block: None, seq: None, what });
             }
         }

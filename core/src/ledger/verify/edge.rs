@@ -84,7 +84,8 @@ impl Edge {
 
     /// Adds known leaf hashes to the frontier.
     fn add(&mut self, known: &[Hash], wanted: &[u64], grown: &mut Grown) {
-        let (start, mut added) = (self.frontier.size(), 0);
+        let start = self.frontier.size();
+        let mut added = 0;
         let end = start + known.len() as u64;
         let sizes = wanted.iter().filter(|size| (start + 1..=end).contains(*size));
         for size in sizes {

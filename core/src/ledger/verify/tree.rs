@@ -60,7 +60,8 @@ impl Tiles {
     }
 
     fn fault(&self, index: u64, seq: Option<u64>, what: &str) -> Fault {
-        let (kind, offset) = (FaultKind::Damaged, hash_offset(index));
+        let kind = FaultKind::Damaged;
+        let offset = hash_offset(index);
         Fault { kind, path: self.path.clone(), offset, block: None, seq, what: what.to_owned() }
     }
 }
@@ -116,7 +117,8 @@ impl<'a> Tree<'a> {
         fault: Report<'_>,
     ) -> Result<()> {
         self.add_leaves(job, hashes, fault)?;
-        let (seq, hash) = (job.head.end_seq() - 1, job.head.hash());
+        let seq = job.head.end_seq() - 1;
+        let hash = job.head.hash();
         let grown = self.grown(&[Some(hash)])?;
         self.adopt(grown, fault)?;
         if self.levels[0].hash(seq)?.is_some_and(|tile| tile != hash) {
@@ -292,7 +294,8 @@ fn without(job: &Job, hashes: &[Option<Hash>], groups: &[u64]) -> Vec<Option<Has
 /// A fault of the leaf at `place` in the job's block. Its offset is that of the document.
 fn leaf_fault(job: &Job, place: u64, what: String) -> Fault {
     let frame = job.head.frame_of(FrameKind::Bodies, place);
-    let (offset, seq) = (job.offset + frame.offset, Some(job.head.first_seq() + place));
+    let offset = job.offset + frame.offset;
+    let seq = Some(job.head.first_seq() + place);
     Fault { offset, seq, ..block_fault(job, 0, &what) }
 }
 

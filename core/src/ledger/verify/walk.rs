@@ -138,7 +138,8 @@ fn open(
     if window.is_archived() {
         match store.archived().check_stub(number).and(replaced) {
             Ok(replaced) => replaced.into_iter().for_each(|path| {
-                let (kind, what) = (FaultKind::Damaged, REPLACED.to_owned());
+                let kind = FaultKind::Damaged;
+                let what = REPLACED.to_owned();
                 fault(Fault { kind, path, offset: 0, block: None, seq: None, what });
             }),
             Err(error) => report(&error, &path, fault)?,
@@ -216,8 +217,8 @@ impl SegmentWalk {
         let path = error.place().map_or(self.window.path(), |(path, _)| path).to_owned();
         lost.get_or_insert((path.clone(), offset));
         if self.named.replace(path.clone()).as_ref() != Some(&path) {
-            let (block, what) =
-                (self.last.as_ref().map(|last| last.id() + 1), error.detail().to_owned());
+            let block = self.last.as_ref().map(|last| last.id() + 1);
+            let what = error.detail().to_owned();
             fault(Fault { kind: FaultKind::Damaged, path, offset, block, seq: None, what });
         }
         self.offset = self.window.chunk_end(self.offset).unwrap_or(u64::MAX);
@@ -225,7 +226,9 @@ impl SegmentWalk {
     }
 
     fn take(&mut self, head: BlockHead, lost: Option<Lost>) -> Job {
-        let (first_seq, block, offset) = (head.first_seq(), head.id(), self.offset);
+        let first_seq = head.first_seq();
+        let block = head.id();
+        let offset = self.offset;
         self.index.note(IndexEntry { first_seq, block, offset });
         self.blocks += 1;
         self.offset += head.block_bytes();
@@ -251,7 +254,9 @@ impl SegmentWalk {
         };
         let path = self.window.path().to_owned();
         let mut damaged = |offset, what: &str| {
-            let (kind, path, what) = (FaultKind::Damaged, path.clone(), what.to_owned());
+            let kind = FaultKind::Damaged;
+            let path = path.clone();
+            let what = what.to_owned();
             fault(Fault { kind, path, offset, block: None, seq: None, what });
         };
         let file_bytes = self.window.file_bytes();
@@ -427,7 +432,9 @@ pub(super) fn missing_is_none<T>(result: Result<T>) -> Result<Option<T>> {
 /// error.
 pub(super) fn report(error: &Error, path: &Path, fault: Report<'_>) -> Result<()> {
     let offset = place_of(error, 0)?;
-    let (kind, path, what) = (FaultKind::Damaged, path.to_owned(), error.detail().to_owned());
+    let kind = FaultKind::Damaged;
+    let path = path.to_owned();
+    let what = error.detail().to_owned();
     fault(Fault { kind, path, offset, block: None, seq: None, what });
     Ok(())
 }

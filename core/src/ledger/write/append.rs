@@ -76,7 +76,8 @@ impl Appender {
     pub fn append(&mut self, store: &Store, block: &SealedBlock) -> Result<()> {
         store.load_tail(self)?;
         let view = View::clone(&store.current());
-        let (end, header) = (view.end, &block.header);
+        let end = view.end;
+        let header = &block.header;
         if (header.id, header.first_seq, header.previous_hash)
             != (end.blocks, end.end_seq, end.head)
         {
@@ -247,7 +248,8 @@ impl Ledger {
     /// error, the caller must stop writing, and [`Ledger::sync`] always fails.
     pub fn sync_early(&self) -> Result<()> {
         // This must not run at the same time as `sync`, because the system reports lost data to only one of them.
-        let (store, mut early_sync_failed) = (&*self.store, self.early_sync_failed.lock());
+        let store = &*self.store;
+        let mut early_sync_failed = self.early_sync_failed.lock();
         // Files are only replaced under the appender's lock. An open file can be synced afterwards
         // too. If a file cannot be opened, the next `sync` reports it.
         let files: Vec<_> = {

@@ -33,7 +33,8 @@ impl Ledger {
     /// Errors: `integrity_violation` if `source` does not contain the blocks that are already here;
     /// `corrupt` if one of its blocks is damaged.
     pub fn copy_blocks(&self, source: &Ledger, end_seq: u64) -> Result<u64> {
-        let (target, source) = (&self.store, &source.store);
+        let target = &self.store;
+        let source = &source.store;
         let end = self.position();
         check_follows(source, &end)?;
         if end.end_seq >= end_seq {
@@ -41,7 +42,8 @@ impl Ledger {
         }
         let edge = load_frontier(target, &end)?;
         let has_leaf_level = target.tree().has_leaf_level()?;
-        let (mut copier, mut bytes) = (BlockCopier { source, has_leaf_level, edge, held: None }, 0);
+        let mut copier = BlockCopier { source, has_leaf_level, edge, held: None };
+        let mut bytes = 0;
         while copier.edge.size() < end_seq {
             supervision::check_rights()?;
             let block = copier.whole_block(self.position().blocks)?;
@@ -54,7 +56,8 @@ impl Ledger {
     /// The hash of the block that ends with `end_seq`. The chain of headers from this block to the
     /// last one is verified; tiles are not used. Returns `corrupt` if the chain is broken.
     pub fn chained_head(&self, end_seq: u64) -> Result<Hash> {
-        let (end, collection) = (self.position(), self.collection());
+        let end = self.position();
+        let collection = self.collection();
         let broken = |id| {
             let what = format!("block {id} does not follow the one before");
             Error::corrupt(self.store.dir(), 0, what)
@@ -155,7 +158,8 @@ impl BlockCopier<'_> {
             return Err(Error::corrupt(window.path(), fault.offset, fault.what.clone()));
         }
         let wrong = |what: &str| Error::corrupt(window.path(), offset, what);
-        let (header, hash) = (head.header(), head.hash());
+        let header = head.header();
+        let hash = head.hash();
         let hashes = found.whole_hashes();
         let mut hashes = hashes.ok_or_else(|| wrong("leaves of the block are lost"))?;
         // Extend a copy of the tree, and check it against the header of the block.
@@ -208,7 +212,9 @@ impl BlockCopier<'_> {
         }
         // The tree advances only now, so that a failed read can be repeated.
         *edge = grown;
-        let (first_seq, count, tally) = (header.first_seq, header.count, found.tally);
+        let first_seq = header.first_seq;
+        let count = header.count;
+        let tally = found.tally;
         Ok(SealedBlock { header, hash, first_seq, count, bytes, tiles, tally })
     }
 }

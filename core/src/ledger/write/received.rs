@@ -92,7 +92,8 @@ impl ChainEnd {
         let block = first_seq..first_seq + count;
         let mut hashes = hash_leaves(collection, leaves)?;
         let mut tally = Tally { last_time_us: i64::MIN, ..Tally::default() };
-        let (mut builder, mut encoded) = (BlockBuilder::default(), Vec::new());
+        let mut builder = BlockBuilder::default();
+        let mut encoded = Vec::new();
         for (leaf, commitment) in leaves.iter().zip(commitments(leaves)) {
             let commitment = commitment.ok_or_else(StoredLeaf::lacks_body)?;
             encoded.clear();

@@ -62,7 +62,8 @@ impl Ledger {
         let mut appender = store.lock();
         store.load_tail(&mut appender)?;
         let view = View::clone(&store.current());
-        let (start_seq, frontier) = (view.end.end_seq, load_frontier(store, &view.end)?);
+        let start_seq = view.end.end_seq;
+        let frontier = load_frontier(store, &view.end)?;
         let mut follower = BlockFollower { store, view, frontier };
         loop {
             match follower.follow() {
@@ -97,7 +98,9 @@ impl<'a> Truncator<'a> {
     }
 
     fn cut_segments(&mut self, entries: &[DirEntry]) -> Result<u64> {
-        let (last, mut bytes, mut found) = (self.end.segment, 0, 0);
+        let last = self.end.segment;
+        let mut bytes = 0;
+        let mut found = 0;
         for DirEntry { name, .. } in entries.iter().filter(|entry| !entry.is_dir) {
             let is_left =
                 name.strip_suffix(".tmp").is_some_and(|name| segment_number(name).is_some());
@@ -207,7 +210,8 @@ struct BlockFollower<'a> {
 impl BlockFollower<'_> {
     /// Adds one more block to the view. Returns false or `corrupt` if there is no complete one.
     fn follow(&mut self) -> Result<bool> {
-        let (mut next, end) = (self.view.clone(), self.view.end);
+        let mut next = self.view.clone();
+        let end = self.view.end;
         if next.tail.is_some() {
             let mut window = self.store.window(end.segment, STREAM_BYTES)?;
             match window.head(end.offset, window.file_bytes()) {
@@ -231,7 +235,8 @@ impl BlockFollower<'_> {
 
     /// Checks the block at the end of `next`. If it is complete, `next` becomes the view.
     fn take(&mut self, mut next: View, window: &mut Window, head: BlockHead) -> Result<bool> {
-        let (end, header) = (&next.end, head.header());
+        let end = &next.end;
+        let header = head.header();
         let chained = (header.id, header.first_seq, header.previous_hash)
             == (end.blocks, end.end_seq, end.head)
             && head.hash() == header.hash(self.store.collection(), header.first_seq + header.count);
@@ -248,7 +253,8 @@ impl BlockFollower<'_> {
         }
         next.advance(head.end_seq(), head.hash(), head.block_bytes(), &found.tally);
         assert_eq!(grown.size(), next.end.end_seq, "the tree has all leaves of the view");
-        (self.view, self.frontier) = (next, grown);
+        self.view = next;
+        self.frontier = grown;
         Ok(true)
     }
 }

@@ -117,7 +117,8 @@ impl PreparedBlock {
         leaves: &mut dyn Iterator<Item = PendingLeaf<'_>>,
         count: u64,
     ) -> Result<PreparedBlock> {
-        let (collection, options) = (store.collection(), store.options());
+        let collection = store.collection();
+        let options = store.options();
         let has_leaf_level = store.tree().has_leaf_level()?;
         let block = first_seq..first_seq.saturating_add(count);
         let mut tally = Tally { last_time_us: i64::MIN, ..Tally::default() };
@@ -134,7 +135,8 @@ impl PreparedBlock {
             tally.raw_bytes += (encoded_bytes + leaf.body.len()) as u64;
             let with_commitment =
                 !has_leaf_level && has_own_commitment(seq, &block, leaf_ref.body_len);
-            let (builder, frame_bytes) = (&mut scratch.builder, options.frame_bytes);
+            let builder = &mut scratch.builder;
+            let frame_bytes = options.frame_bytes;
             builder.push_leaf(&leaf_ref, with_commitment, frame_bytes, options.compression);
             let slot = match is_hidden {
                 true => SlotRef::Erased(&leaf.commitment),
@@ -192,7 +194,8 @@ impl Sealer {
             hashes.push(hash);
             levels[0] = hashes;
         }
-        (self.blocks, self.head) = (id + 1, hash);
+        self.blocks = id + 1;
+        self.head = hash;
         add_header(&mut tally, &header, collection);
         let bytes = frames.with_header(&header, &hash, tally.raw_bytes);
         Ok(SealedBlock { header, hash, first_seq, count, bytes, tiles: levels, tally })

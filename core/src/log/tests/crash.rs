@@ -65,7 +65,8 @@ fn check_image(image: &SimDisk, truth: &Truth, label: &str) -> (Recovered, Vec<u
         .unwrap_or_else(|error| panic!("{label}: {error}"));
     let next = truth.next(&frames);
     assert!(frames.is_sorted_by(|a, b| a + 1 == *b), "{label}: {frames:?}");
-    let (acked, appended) = (truth.acked.load(SeqCst), truth.appended.load(SeqCst));
+    let acked = truth.acked.load(SeqCst);
+    let appended = truth.appended.load(SeqCst);
     assert!(acked <= next, "{label}: {next} of {acked}");
     assert!(next <= appended, "{label}: {next} of {appended}");
     (recovered, frames)
@@ -78,7 +79,8 @@ fn check_recovery(image: &SimDisk, truth: &Truth, label: &str, deep: bool) {
         // Simulate another power loss at each step of the opening.
         let seeds = AtomicU64::new(0);
         let twice = image.process_crash_image();
-        let (seen, name) = (truth.copy(), label.to_owned());
+        let seen = truth.copy();
+        let name = label.to_owned();
         twice.observe(Some(Arc::new(move |disk, op| {
             for mode in CrashMode::HONEST {
                 let seed = seeds.fetch_add(1, SeqCst);
@@ -112,7 +114,8 @@ fn workload(seed: u64, fault: Option<(u64, Fault)>, images: u64) -> u64 {
     disk.write_file("db/x", b"");
     let truth = Arc::new(Truth::default());
     let count = Arc::new(AtomicU64::new(0));
-    let (seen, counter) = (truth.clone(), count.clone());
+    let seen = truth.clone();
+    let counter = count.clone();
     disk.observe(Some(Arc::new(move |disk, op| {
         let first = counter.fetch_add(CrashMode::HONEST.len() as u64 * images, SeqCst);
         if !is_sampled(4, op.index) {

@@ -114,7 +114,8 @@ impl Vfs for MemoryVfs {
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         check(&self.knobs.fail_sync_dir)?;
-        let (live, mut durable) = (self.live.lock(), self.durable.lock());
+        let live = self.live.lock();
+        let mut durable = self.durable.lock();
         durable.retain(|name, _| name.parent() != Some(path));
         let inside = live.iter().filter(|(name, _)| name.parent() == Some(path));
         durable.extend(inside.map(|(name, file)| (name.clone(), file.clone())));

@@ -75,7 +75,8 @@ fn a_very_large_group_that_has_made_the_file_longer_in_part_is_cut() {
     log.sync().unwrap();
     let synced = log.synced_end();
     append(&mut log, 1);
-    let (image, end) = (vfs.image(), log.written_end());
+    let image = vfs.image();
+    let end = log.written_end();
     let size = image[&path(1)].len() as u64;
     for keep in (synced.offset.next_multiple_of(512)..=size).step_by(37 * 512) {
         let vfs = with_file(&image, &path(1), |bytes| bytes.truncate(keep as usize));

@@ -159,7 +159,9 @@ fn a_group_larger_than_a_segment_gets_a_larger_one() {
 #[test]
 fn a_very_large_group_is_written_once_and_without_zeros_ahead() {
     let (vfs, mut log) = new_log(16 << 20);
-    let (groups, bytes, room) = (4, 300_000, 16 << 20);
+    let groups = 4;
+    let bytes = 300_000;
+    let room = 16 << 20;
     *vfs.knobs.write_bytes_left.lock() = Some(room);
     for index in 0..groups {
         log.append(&meta(index), &vec![7; bytes as usize]).unwrap();

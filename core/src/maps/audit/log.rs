@@ -81,11 +81,13 @@ impl Log {
 
     /// Continues after `seen`, if `ledger` has these leaves.
     pub fn resume(ledger: &Ledger, seen: Seen) -> Result<Log> {
-        let (tiles, mut reader) = (ledger.tiles(), ledger.reader());
+        let tiles = ledger.tiles();
+        let mut reader = ledger.reader();
         if seen.size > tiles.size() || root_at(&tiles, seen.size)? != seen.root {
             return Ok(Log::default());
         }
-        let (mut log, mut erasures) = (Log::default(), Vec::new());
+        let mut log = Log::default();
+        let mut erasures = Vec::new();
         for seq in &seen.erasure_seqs {
             erasures.extend(log.erasure_at(&mut reader, *seq)?.map(|erasure| (*seq, erasure)));
         }
@@ -102,7 +104,8 @@ impl Log {
 
     /// Reads the new leaves. Returns the positions of those that are statements, or can be.
     pub fn read(&mut self, ledger: &Ledger, cancel: &dyn Cancel) -> Result<Vec<u64>> {
-        let (leaves, mut statements) = (ledger.iter(self.seen.size, false), Vec::new());
+        let leaves = ledger.iter(self.seen.size, false);
+        let mut statements = Vec::new();
         // In this order, so that the reader has all of these leaves.
         let mut reader = ledger.reader();
         for next in leaves {
@@ -126,7 +129,8 @@ impl Log {
                 _ => None,
             };
             if let Some(fault) = fault.filter(|_| self.seen.fault.is_empty()) {
-                (self.seen.fault_seq, self.seen.fault) = (seq, format!("leaf {seq} {fault}"));
+                self.seen.fault_seq = seq;
+                self.seen.fault = format!("leaf {seq} {fault}");
             }
             self.seen.size = seq + 1;
         }
@@ -149,8 +153,9 @@ impl Log {
                 "replaces leaf {prev_seq}, which is not an earlier record of its key"
             )));
         }
-        let (replaced, word, bit) =
-            (&mut self.seen.replaced, (prev_seq / 64) as usize, 1 << (prev_seq % 64));
+        let replaced = &mut self.seen.replaced;
+        let word = (prev_seq / 64) as usize;
+        let bit = 1 << (prev_seq % 64);
         replaced.resize(replaced.len().max(word + 1), 0);
         let is_second = replaced[word] & bit != 0 && !bug!("audit_allows_two_endings");
         replaced[word] |= bit;
@@ -169,7 +174,8 @@ impl Log {
         let mut new = erasure.positions.clone();
         new.remove(&self.erased);
         self.erased.add(&new);
-        let (mut records, mut fault) = (0, None);
+        let mut records = 0;
+        let mut fault = None;
         for (done, named_seq) in (1_u64..).zip(new.iter()) {
             if done.is_multiple_of(STEP) {
                 cancel.check()?;

@@ -159,7 +159,8 @@ impl<'a> Audit<'a> {
             Err(error) => return wrong(error.detail().to_owned()),
         };
         // Check its end and its number of erased records against the log.
-        let (end, last_end) = (statement.end, self.log.seen.stated_end);
+        let end = statement.end;
+        let last_end = self.log.seen.stated_end;
         if end < last_end {
             return wrong(format!(
                 "it covers {end} leaves, but an earlier statement covers {last_end}"
@@ -183,7 +184,8 @@ impl<'a> Audit<'a> {
             return Ok(Vec::new());
         }
         // Rebuild each map, and keep only the runs of the maps that this statement has.
-        let (mut findings, mut right_maps) = (Vec::new(), Vec::new());
+        let mut findings = Vec::new();
+        let mut right_maps = Vec::new();
         for (at, map) in (0..).zip(&statement.maps) {
             match self.audit_map(seq, map)? {
                 Some(finding) => findings.push(finding),
@@ -218,7 +220,8 @@ impl<'a> Audit<'a> {
 
     /// Builds one map of the statement at `seq`. Returns `None` if it is right.
     fn audit_map(&mut self, seq: u64, map: &StatedMap) -> Result<Option<Finding>> {
-        let (definition, erased) = (&map.definition, &self.erased.0);
+        let definition = &map.definition;
+        let erased = &self.erased.0;
         let name = match definition.is_of_keys() {
             true => "the map of the keys".to_owned(),
             false => format!("the map of {:?}", definition.fields().collect::<Vec<_>>().join(",")),
@@ -256,7 +259,8 @@ impl<'a> Audit<'a> {
             run.map(|run| runs.push(run))
         });
         // Keep the new runs for the next statement, in place of those that they cover.
-        let (found, lost) = (stated(definition, &runs), builder.missing_seq.get());
+        let found = stated(definition, &runs);
+        let lost = builder.missing_seq.get();
         let made_end = found.ends.last().copied().unwrap_or(0);
         self.runs
             .retain(|run| run.footer.definition != *definition || run.seqs().start >= made_end);

@@ -110,7 +110,8 @@ impl Archiver {
         let mut views: Vec<&View> = others.filter(is_closed).collect();
         views.cold_sort_by_key(|view| view.collection.id);
         let fitness = check_place(&shard.env.archive, &views);
-        let (mut round, is_fit) = (Round::Idle, fitness.is_ok());
+        let mut round = Round::Idle;
+        let is_fit = fitness.is_ok();
         let mut outcome = fitness.and_then(|()| shard.env.archive.probe());
         for view in views {
             let id = view.collection.id;
@@ -178,7 +179,8 @@ impl ArchiveStep<'_> {
     /// Does what is due. `is_fit` is the result of [`check_place`].
     fn run(&self, is_fit: bool) -> Result<Round> {
         let &ArchiveStep { shard, view, cancel, .. } = self;
-        let (settings, status) = (shard.env.archive.settings(), view.descriptor.status);
+        let settings = shard.env.archive.settings();
+        let status = view.descriptor.status;
         if status == Status::Purged && !self.purge()? {
             return Ok(Round::Idle);
         }
@@ -211,7 +213,8 @@ impl ArchiveStep<'_> {
 
     fn send_due(&self, to: &Destination) -> Result<Round> {
         let &ArchiveStep { shard, view, cancel, .. } = self;
-        let (env, collection) = (&shard.env, &view.collection);
+        let env = &shard.env;
+        let collection = &view.collection;
         let oldest = match collection.ledger.oldest_local()? {
             _ if !env.levels.all_read(Level::Archives) => return Ok(Round::Idle),
             Some(oldest) if is_due(env.archive.settings(), &oldest, env.times.now_us())? => oldest,
@@ -252,7 +255,8 @@ impl ArchiveStep<'_> {
 
     /// Makes sure that the next opening needs nothing of a segment. Returns the result of the round if this is not true yet.
     fn release(&self, oldest: &OldestLocal) -> Result<Option<Round>> {
-        let (shard, collection) = (self.shard, &self.view.collection);
+        let shard = self.shard;
+        let collection = &self.view.collection;
         let is_flushing = !collection.flushing.lock().units.is_empty();
         // A restart point covers the watermark, so its last segment is a later one.
         if collection.table_work.lock().manifest.watermark_seq <= oldest.end_seq {

@@ -118,7 +118,8 @@ impl Archiver {
     /// The number and the length of the archived segments whose objects may lack the master key of the folder. A collection whose objects
     /// no stub names counts as one.
     pub(crate) fn unencrypted_segments(&self, shard: &Shard) -> Result<(u64, u64)> {
-        let (state, mut left) = (shard.snapshot(), (0, 0));
+        let state = shard.snapshot();
+        let mut left = (0, 0);
         for view in state.collections.values().filter(|view| view.collection.id != state.system) {
             if view.awaited_master(&shard.env)?.is_some() {
                 let (segments, bytes) =
@@ -133,7 +134,8 @@ impl Archiver {
 impl View {
     /// See [`Archive::awaited_master`](crate::disk::archive::Archive::awaited_master).
     fn awaited_master(&self, env: &Environment) -> Result<Option<(String, bool)>> {
-        let (id, ledger) = (self.collection.id, &self.collection.ledger);
+        let id = self.collection.id;
+        let ledger = &self.collection.ledger;
         if self.descriptor.status.is_emptied() || ledger.position().segment < 2 {
             return Ok(None);
         }
@@ -160,12 +162,14 @@ impl ArchiveStep<'_> {
     /// Removes the documents `due`, which `erasures` leaves before `end_seq` have erased.
     fn remove(&self, due: &Positions, end_seq: u64, erasures: usize) -> Result<bool> {
         let &ArchiveStep { archiver, shard, view, cancel } = self;
-        let (id, ledger) = (view.collection.id, &view.collection.ledger);
+        let id = view.collection.id;
+        let ledger = &view.collection.ledger;
         let places = &destinations(&shard.env, id)?;
         if places.is_empty() && ledger.archived_end()? == 0 {
             return Ok(true);
         }
-        let (now_us, awaited) = (shard.env.host.clock.monotonic_us(), archiver.awaited_removal(id));
+        let now_us = shard.env.host.clock.monotonic_us();
+        let awaited = archiver.awaited_removal(id);
         let since_us = awaited.map_or(now_us, |it| it.since_us);
         let can_log = shard.is_replica() && shard.env.levels.all_read(Level::OwnedArchives);
         let is_late = now_us >= since_us + if can_log { LEADER_WITHIN_US } else { UNLOGGED_US };
@@ -213,18 +217,18 @@ impl ArchiveStep<'_> {
     pub(super) fn encrypt(&self) -> Result<Round> {
         let &ArchiveStep { archiver, shard, view, cancel } = self;
         let Some((master, true)) = view.awaited_master(&shard.env)? else { return Ok(Round::Idle) };
-        let (archive, id) = (&shard.env.archive, view.collection.id);
-        let (may_write, clock) = (
-            shard.leads() && shard.env.levels.all_read(Level::OwnedArchives),
-            &shard.env.host.clock,
-        );
+        let archive = &shard.env.archive;
+        let id = view.collection.id;
+        let may_write = shard.leads() && shard.env.levels.all_read(Level::OwnedArchives);
+        let clock = &shard.env.host.clock;
         let begun_us = clock.monotonic_us();
         if may_write {
             archive.check_masters()?;
         } else if archiver.key_looks_us.lock().get(&id).is_some_and(|at_us| begun_us < *at_us) {
             return Ok(Round::Idle);
         }
-        let (due, places) = (&Positions::default(), &destinations(&shard.env, id)?);
+        let due = &Positions::default();
+        let places = &destinations(&shard.env, id)?;
         let change = Change { due, renews_keys: true, places, may_write, cancel };
         if !view.collection.ledger.change_objects(&change)? {
             // A look reads the header of each object, so the pause grows with their number.

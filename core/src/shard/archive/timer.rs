@@ -21,7 +21,8 @@ impl Archiver {
 
     /// Runs a round if one is due. A failure changes no file, so it does not disable writes. It is kept for health checks.
     pub(in crate::shard) fn run_due(&self, shard: &Shard, cancel: &dyn Cancel) -> Next {
-        let (clock, seen) = (&shard.env.host.clock, self.wake.seen());
+        let clock = &shard.env.host.clock;
+        let seen = self.wake.seen();
         let (due_us, seen_before) = *self.timer.lock();
         if seen == seen_before && clock.monotonic_us() < due_us {
             return Next::At(due_us);

@@ -430,7 +430,8 @@ fn doubles(
     // Earlier versions accepted equal values that they did not reach. These must not make a ready index fail.
     let is_tolerant = index.fields.is_nested() && was_ready(view, index);
     let mut doubles = Vec::new();
-    let (mut value, mut holder_seq) = (Vec::new(), None);
+    let mut value = Vec::new();
+    let mut holder_seq = None;
     let entries = tables.scan(Bound::Unbounded, Bound::Unbounded, view.end_seq, false);
     for (count, entry) in (1u64..).zip(entries) {
         let entry = entry?;
@@ -455,8 +456,8 @@ fn doubles(
         {
             continue;
         }
-        let (first, second) =
-            (collection.lasting_name(first_seq)?, collection.lasting_name(entry.seq)?);
+        let first = collection.lasting_name(first_seq)?;
+        let second = collection.lasting_name(entry.seq)?;
         doubles.push(Violation {
             path: index.field_words(),
             rule: "unique".to_owned(),

@@ -212,7 +212,8 @@ pub fn note_failure(shard: &Shard, job: &str, error: &Error) {
 impl Shard {
     /// Runs all jobs on the caller's thread, until none is due. Returns the first error.
     pub fn run_background(&self) -> Result<()> {
-        let (cancel, mut has_worked) = (CancelFlag::default(), !self.env.read_only);
+        let cancel = CancelFlag::default();
+        let mut has_worked = !self.env.read_only;
         while std::mem::take(&mut has_worked) {
             for thread in [Sealer, Syncer, Tables, ArchiveWorker, Archiver] {
                 while run_round(self, thread, &cancel)?.wait(self) == Some(Duration::ZERO) {

@@ -311,7 +311,8 @@ impl Sealer {
     pub fn close_replica(&self, shard: &Shard, deadline_us: u64) -> Result<()> {
         shard.close_epoch();
         shard.committer.lock_state().journal = Journal::Closed;
-        let (cx, mut restart) = (shard.context(), self.lock());
+        let cx = shard.context();
+        let mut restart = self.lock();
         self.write_blocks_locked(cx, &mut restart)?;
         self.make_restart_point_until(cx, &mut restart, deadline_us)
     }
@@ -322,7 +323,8 @@ impl Sealer {
         let mut restart = self.lock();
         self.write_blocks_locked(shard.context(), &mut restart)?;
         shard.env.check_healthy()?;
-        let (state, dirty) = (shard.snapshot(), self.take_dirty());
+        let state = shard.snapshot();
+        let dirty = self.take_dirty();
         let mut next = restart.clone();
         let is_complete = self.sync_ledgers(&shard.env, &mut next, &state, &dirty, deadline_us)?;
         if is_complete {

@@ -158,7 +158,8 @@ impl Environment {
         mut work: impl FnMut() -> Result<()>,
     ) -> Result<T> {
         let finished = || self.workers.finished.load(Ordering::Relaxed);
-        let (mut seen_finished, mut since_us) = (finished(), self.host.clock.monotonic_us());
+        let mut seen_finished = finished();
+        let mut since_us = self.host.clock.monotonic_us();
         loop {
             self.check_healthy()?;
             let seen = self.progress.seen();
@@ -174,7 +175,8 @@ impl Environment {
             self.progress.wait(seen, Some(LOOK_AGAIN));
             let now_us = self.host.clock.monotonic_us();
             if finished() != seen_finished {
-                (seen_finished, since_us) = (finished(), now_us);
+                seen_finished = finished();
+                since_us = now_us;
             }
             self.workers.check(awaited, since_us, now_us)?;
         }

@@ -50,7 +50,8 @@ impl<'v> ColumnCheck<'v> {
         else {
             return Ok(());
         };
-        let (field, column) = (content.field, content.column);
+        let field = content.field;
+        let column = content.column;
         let invalid =
             |_| Error::corrupt(&collection.column_path(file), 0, "the column has an invalid field");
         let target =
@@ -82,7 +83,8 @@ impl<'v> ColumnCheck<'v> {
         if self.open.is_empty() {
             return Ok(());
         }
-        let (view, open) = (self.view, &self.open);
+        let view = self.view;
+        let open = &self.open;
         let pieces =
             check_in_pieces(leaves, workers, |leaves| first_differences(view, open, leaves))?;
         for (column, open) in std::mem::take(&mut self.open).into_iter().enumerate() {

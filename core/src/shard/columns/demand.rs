@@ -77,7 +77,8 @@ impl Demand {
         closed_seq: u64,
         now_us: u64,
     ) -> bool {
-        let (is_long, mut is_wanted) = (records >= rows / LONG_SHARE, false);
+        let is_long = records >= rows / LONG_SHARE;
+        let mut is_wanted = false;
         for target in targets {
             let is_known = self.fields.iter().any(|used| used.target == *target);
             if is_long || is_known {
@@ -132,7 +133,9 @@ impl Demand {
         offered.iter().for_each(|target| self.entry(target).is_offered = true);
         for (target, row_bytes) in sizes {
             let used = self.entry(target);
-            (used.has_files, used.is_offered, used.row_bytes) = (true, false, *row_bytes);
+            used.has_files = true;
+            used.is_offered = false;
+            used.row_bytes = *row_bytes;
         }
     }
 

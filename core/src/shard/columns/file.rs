@@ -93,14 +93,17 @@ impl ColumnFile {
         let mut parts = name.strip_suffix(".col")?.split('_');
         let field = u64::from_str_radix(parts.next()?, 16).ok()?;
         let mut number = || parts.next()?.parse::<u64>().ok();
-        let (first_seq, rows, erased) = (number()?, number()?, number()?);
+        let first_seq = number()?;
+        let rows = number()?;
+        let erased = number()?;
         let file = ColumnFile::new(field, first_seq..first_seq.checked_add(rows)?, erased);
         let file = ColumnFile { is_first_version: parts.next().is_none(), ..file };
         (rows > 0 && file.name() == name).then_some(file)
     }
 
     pub(super) fn name(&self) -> String {
-        let (ColumnFile { field, seqs, erased, .. }, rows) = (self, self.rows());
+        let ColumnFile { field, seqs, erased, .. } = self;
+        let rows = self.rows();
         let version = if self.is_first_version { "" } else { VERSION };
         format!("{field:016x}_{:012}_{rows}_{erased}{version}.col", seqs.start)
     }
@@ -186,8 +189,8 @@ impl ColumnFile {
             if self.head(collection)? != Some(head) {
                 return Ok(None);
             }
-            let (range, has_others) =
-                (content.column.only_numbers(), content.column.flat().has_others());
+            let range = content.column.only_numbers();
+            let has_others = content.column.flat().has_others();
             let (range, has_nulls) =
                 (range.copied(), range.is_some() && content.column.has_nulls());
             self.checked.get_or_init(|| Checked { sum, range, has_nulls, has_others });
@@ -217,7 +220,8 @@ impl ColumnFile {
     fn decode(&self, body: &Bytes) -> Option<(Content, Hash)> {
         let mut rest = &body[..];
         let (Short(field), first_seq, erased, head): (_, u64, u64, Hash) = Field::take(&mut rest)?;
-        let (field, bytes) = (String::from_utf8(field).ok()?, body.slice_ref(rest));
+        let field = String::from_utf8(field).ok()?;
+        let bytes = body.slice_ref(rest);
         let column = Column::parse(&bytes)?;
         let stated = (field_id(&field), first_seq, column.rows() as u64, erased);
         let is_this = stated == (self.field, self.seqs.start, self.rows(), self.erased);

@@ -141,9 +141,10 @@ impl View {
         choice: &ColumnChoice,
         is_closing: bool,
     ) -> Result<Vec<Target>> {
-        let (collection, mut sizes) = (&self.collection, Vec::new());
-        let (rows, end_seq) =
-            (collection.columns.stripe_rows(), collection.ledger.position().end_seq);
+        let collection = &self.collection;
+        let mut sizes = Vec::new();
+        let rows = collection.columns.stripe_rows();
+        let end_seq = collection.ledger.position().end_seq;
         let imported = collection.columns.demand.lock().take_import(end_seq, rows, is_closing);
         let mut offered = imported.map_or(Ok(Vec::new()), |seqs| self.usual_fields(seqs))?;
         let lost = std::mem::take(&mut collection.columns.demand.lock().lost_fields);
@@ -165,8 +166,8 @@ impl View {
             stored: collection.ledger.bytes_on_disk() as f64 / end_seq.max(1) as f64,
             document: self.body_bytes as f64 / self.end_seq.max(1) as f64,
         };
-        let (now_us, mut demand) =
-            (env.host.clock.monotonic_us(), collection.columns.demand.lock());
+        let now_us = env.host.clock.monotonic_us();
+        let mut demand = collection.columns.demand.lock();
         demand.note_files(&sizes, &offered);
         Ok(demand.chosen(|target| choice.leaves_open(target), leaf_bytes, now_us))
     }
@@ -205,8 +206,10 @@ impl OpenCollection {
         fields_max: usize,
         count: usize,
     ) -> Result<Vec<Pass>> {
-        let (files, rows) = (self.column_files()?, self.columns.stripe_rows());
-        let (end_seq, demand) = (self.ledger.position().end_seq, self.columns.demand.lock());
+        let files = self.column_files()?;
+        let rows = self.columns.stripe_rows();
+        let end_seq = self.ledger.position().end_seq;
+        let demand = self.columns.demand.lock();
         let last = end_seq / rows * rows..end_seq;
         let lacking = |seqs: Range<u64>, is_due: &dyn Fn(u64) -> bool| {
             let lacks = |one: &&Wanted| covered_end(&files, one, &seqs) < seqs.end;
@@ -233,7 +236,8 @@ impl OpenCollection {
     /// Returns the files of a pass, each with its bytes.
     fn encode_files(&self, pass: &Pass, cancel: &dyn Cancel) -> Result<Vec<(ColumnFile, Vec<u8>)>> {
         // The ledger hides the documents of these. If more are erased meanwhile, their removal deletes the files.
-        let ((seqs, wanted), erased) = (pass, erased_in(&self.erasures_for_table(), &pass.0));
+        let (seqs, wanted) = pass;
+        let erased = erased_in(&self.erasures_for_table(), &pass.0);
         let encode = |(one, builder)| {
             let file = ColumnFile::new(field_id(name(one)), seqs.clone(), erased);
             let head = file.head(self)?.ok_or_else(|| self.ends_early(seqs))?;
@@ -245,7 +249,8 @@ impl OpenCollection {
 
     /// Keeps a file in memory if it has no value, unless its field is among the `storable` ones.
     fn write_files(&self, files: Vec<(ColumnFile, Vec<u8>)>, storable: &[u64]) -> Result<()> {
-        let (vfs, dir) = (&**self.columns.work.pool.vfs(), self.columns_dir());
+        let vfs = &**self.columns.work.pool.vfs();
+        let dir = self.columns_dir();
         // Users may delete the folder at any time.
         vfs.create_dir(&dir).during("create folder", &dir)?;
         self.columns.note_folder();

@@ -191,7 +191,8 @@ impl OpenCollection {
         if !self.knows_erasures_of(file) {
             return Ok(None);
         }
-        let (work, place) = (&self.columns.work, (self.columns.cache_id, file.place()));
+        let work = &self.columns.work;
+        let place = (self.columns.cache_id, file.place());
         if let Some(column) = work.cache.get(place).and_then(|bytes| Column::parse(&bytes)) {
             return Ok(Some(column));
         }
@@ -223,7 +224,8 @@ impl OpenCollection {
 
     /// Notes that a query had to read `records` records or index entries, because columns for `targets` were missing.
     pub(in crate::shard) fn ask_for_columns(&self, targets: &[Target], records: u64) {
-        let (work, closed_seq) = (&self.columns.work, self.ledger.position().end_seq);
+        let work = &self.columns.work;
+        let closed_seq = self.ledger.position().end_seq;
         let now_us = work.clock.monotonic_us();
         if self.columns.demand.lock().note(targets, records, work.rows, closed_seq, now_us) {
             work.queue.add(self.id, true);
@@ -243,7 +245,8 @@ impl OpenCollection {
         let named = choice.named().iter().map(Target::as_str);
         let named = named.chain(settings.ended_field.as_deref()).chain([REPLACES]);
         let mut storable: Vec<u64> = named.map(field_id).collect();
-        let (files, erasures) = (self.column_files()?, self.erasures_for_table());
+        let files = self.column_files()?;
+        let erasures = self.erasures_for_table();
         for file in files.values().filter(|it| it.erased == erased_in(&erasures, &it.seqs)) {
             if !storable.contains(&file.field) && file.has_values(self) {
                 storable.push(file.field);
@@ -270,7 +273,8 @@ impl OpenCollection {
         let _turn = self.columns.turn.lock();
         self.columns.has_strays.store(true, Ordering::Release);
         // After a repair, the columns of an import are made again.
-        let (files, mut demand) = (self.column_files()?, self.columns.demand.lock());
+        let files = self.column_files()?;
+        let mut demand = self.columns.demand.lock();
         demand.lost_fields.extend(files.keys().map(|(field, _)| *field));
         demand.has_lost_files |= !files.is_empty();
         drop(demand);
@@ -280,7 +284,8 @@ impl OpenCollection {
     /// Deletes everything in the folder, except for the files that are wanted and have seen all erasures. The caller has the
     /// turn.
     fn keep_columns(&self, is_wanted: impl Fn(&ColumnFile) -> bool) -> Result<()> {
-        let (columns, erasures) = (&self.columns, self.erasures_for_table());
+        let columns = &self.columns;
+        let erasures = self.erasures_for_table();
         let mut lost = BTreeSet::new();
         for file in self.column_files()?.values() {
             let is_outdated = file.erased != erased_in(&erasures, &file.seqs);
@@ -290,7 +295,8 @@ impl OpenCollection {
             }
         }
         if !lost.is_empty() {
-            let (left, mut demand) = (self.column_files()?, columns.demand.lock());
+            let left = self.column_files()?;
+            let mut demand = columns.demand.lock();
             lost.retain(|lost| left.keys().all(|(field, _)| field != lost));
             demand.has_lost_files = true;
             demand.lost_fields.append(&mut lost);
@@ -302,7 +308,9 @@ impl OpenCollection {
     }
 
     fn remove_strays(&self) -> Result<()> {
-        let (work, dir, files) = (&self.columns.work, self.columns_dir(), self.column_files()?);
+        let work = &self.columns.work;
+        let dir = self.columns_dir();
+        let files = self.column_files()?;
         let vfs = &**work.pool.vfs();
         let Some(entries) = found(vfs.list(&dir)).during("list", &dir)? else {
             return Ok(());

@@ -25,7 +25,8 @@ const SENTENCE_SPACES: usize = 3;
 impl View {
     /// The most frequent fields with short values in the leaves `seqs`, and those that each query may need.
     pub(super) fn usual_fields(&self, seqs: Range<u64>) -> Result<Vec<Target>> {
-        let (mut counts, mut records) = (BTreeMap::<String, usize>::new(), 0);
+        let mut counts = BTreeMap::<String, usize>::new();
+        let mut records = 0;
         let mut sentences = BTreeSet::new();
         let step = ((seqs.end - seqs.start) / SAMPLE_PLACES).max(SAMPLE_RECORDS);
         for first_seq in seqs.step_by(step as usize) {

@@ -175,7 +175,8 @@ impl Shard {
         let memtable = tables.memtables().first().expect("a set begins with a memtable");
         let indexes = collection.indexes.load();
         let now_us = self.env.host.clock.monotonic_us();
-        let (mut changes_erasures, mut has_erased) = (false, false);
+        let mut changes_erasures = false;
+        let mut has_erased = false;
         for slot in &part.slots {
             changes_erasures |= slot.kind == LeafKind::Erasure;
             progress.body_bytes += slot.body_len() as u64;
@@ -319,7 +320,8 @@ impl Shard {
         state: &mut ShardState,
         descriptor: Descriptor,
     ) -> Result<()> {
-        let (id, status) = (descriptor.id, descriptor.status);
+        let id = descriptor.id;
+        let status = descriptor.status;
         if let Some(light) = state.light.as_mut().filter(|_| id != state.system) {
             Arc::make_mut(light).note(descriptor);
             return Ok(());

@@ -316,7 +316,8 @@ impl Field for Requests {
         for _ in 0..u32::take(from)? {
             let (lane, number, digest, time_us, keep_until_us) = Field::take(from)?;
             let (has_txn, txn, parts): (_, _, Short<(CollectionId, u64, u32)>) = Field::take(from)?;
-            let (txn, parts) = (Some(txn).filter(|_| has_txn), parts.0.into());
+            let txn = Some(txn).filter(|_| has_txn);
+            let parts = parts.0.into();
             requests.insert(lane, Answer { number, digest, time_us, keep_until_us, txn, parts });
         }
         Some(requests)

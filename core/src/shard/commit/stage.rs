@@ -315,7 +315,8 @@ impl Shard {
     ) -> Result<(Committed, Vec<CollectionId>)> {
         let bytes = proposal.bytes() as u64;
         let (first_seqs, full) = self.stage_parts(commit_state, stage, proposal.parts(), bytes);
-        let (txn, request) = (proposal.txn(), proposal.request());
+        let txn = proposal.txn();
+        let request = proposal.request();
         let batch = proposal.number(time_us, &first_seqs);
         stage.append_named(commit_state, self.env.shard_number, txn, request, &batch.payload)?;
         stage.note_time(time_us);

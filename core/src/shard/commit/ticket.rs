@@ -51,8 +51,11 @@ pub(in crate::shard) struct Ticket {
 
 impl Ticket {
     pub fn of(work: Work) -> Arc<Ticket> {
-        let (permit, bytes, signal) = (work.permit(), work.bytes(), Condvar::new());
-        let (work, outcome) = (Mutex::new(Some(work)), Mutex::new(None));
+        let permit = work.permit();
+        let bytes = work.bytes();
+        let signal = Condvar::new();
+        let work = Mutex::new(Some(work));
+        let outcome = Mutex::new(None);
         Arc::new(Ticket { permit, bytes, work, outcome, signal })
     }
 

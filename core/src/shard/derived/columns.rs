@@ -29,7 +29,8 @@ impl DerivedFiles for Columns {
 
     /// The block may complete a stripe, or make the collection large enough for columns.
     fn note_block(&self, env: &Environment, view: &View, seqs: Range<u64>) {
-        let (collection, rows) = (&view.collection, view.collection.columns.stripe_rows());
+        let collection = &view.collection;
+        let rows = view.collection.columns.stripe_rows();
         let is_due = seqs.start / rows != seqs.end / rows
             || seqs.contains(&(collection.columns.rows_min() - 1));
         if is_due && collection.may_have_columns(&view.descriptor) {
@@ -79,7 +80,8 @@ impl DerivedFiles for Columns {
         damaged: &BTreeSet<PathBuf>,
         _: &dyn Cancel,
     ) -> Result<bool> {
-        let (collection, files) = (&view.collection, view.collection.column_files()?);
+        let collection = &view.collection;
+        let files = view.collection.column_files()?;
         let files = files.values().filter(|file| damaged.contains(&collection.column_path(file)));
         files.for_each(|file| collection.discard_column(file));
         Ok(true)

@@ -163,7 +163,8 @@ pub(in crate::shard) fn make_one(shard: &Shard, scope: Scope, cancel: &dyn Cance
 
 /// Completes the optional files that settings name, until the deadline in monotonic microseconds. No worker may run.
 pub(crate) fn make_at_close(shard: &Shard, deadline_us: u64) {
-    let (env, state) = (&*shard.env, shard.snapshot());
+    let env = &*shard.env;
+    let state = shard.snapshot();
     for view in state.names.values().filter_map(|id| state.live(*id)) {
         for kind in KINDS {
             while env.host.clock.monotonic_us() < deadline_us

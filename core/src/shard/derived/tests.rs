@@ -94,7 +94,8 @@ fn an_erasure_and_a_purge_leave_the_text_in_no_kind() {
 
 #[test]
 fn encryption_covers_each_kind() {
-    let (disk, key) = (SimDisk::new(), MasterKey::generate());
+    let disk = SimDisk::new();
+    let key = MasterKey::generate();
     let db = filled(&options(&disk));
     assert_sound(&db, &disk);
     db.close().unwrap();

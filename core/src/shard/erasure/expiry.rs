@@ -63,7 +63,8 @@ impl Expiring {
     /// Erases expired records of one collection, unless a hold covers them. Returns false at the end of a round through all
     /// collections.
     pub fn erase_some(&self, act: &Act<'_>) -> Result<bool> {
-        let (state, last) = (act.shard.snapshot(), *self.last.lock());
+        let state = act.shard.snapshot();
+        let last = *self.last.lock();
         let is_due = |id: &CollectionId| match last {
             Some((last, Some(_))) => *id >= last,
             Some((last, None)) => *id > last,
@@ -113,7 +114,8 @@ struct Expired {
 impl Expired {
     /// Finds expired records from `from_seq` on.
     fn find(shard: &Shard, view: &View, from_seq: u64, times: TrustedTimes) -> Result<Self> {
-        let (collection, settings) = (&view.collection, &view.descriptor.settings);
+        let collection = &view.collection;
+        let settings = &view.descriptor.settings;
         let end_seq =
             view.seq_at(times.maximum_us.saturating_sub(days_us(settings.retain_max_days)))?;
         let retention = Retention::agreed(view, shard, times.minimum_us)?;
@@ -124,7 +126,8 @@ impl Expired {
             newest: Vec::new(),
             next_seq: None,
         };
-        let (mut reader, mut seq) = (collection.ledger.reader(), from_seq);
+        let mut reader = collection.ledger.reader();
+        let mut seq = from_seq;
         for _ in 0..LEAVES_AT_ONCE {
             if seq >= end_seq {
                 return Ok(found);

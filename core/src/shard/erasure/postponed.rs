@@ -64,7 +64,8 @@ impl Request {
 
 /// Returns the requests of a collection that name a record which is not erased yet, the oldest first.
 fn open_requests(view: &View) -> Result<Vec<Request>> {
-    let (mut requests, mut next_seq) = (Vec::new(), view.descriptor.postponed_seq);
+    let mut requests = Vec::new();
+    let mut next_seq = view.descriptor.postponed_seq;
     let mut reader = view.collection.ledger.reader();
     while let Some(seq) = next_seq {
         let leaf =
@@ -136,7 +137,8 @@ pub fn erase_due(act: &Act<'_>, id: CollectionId) -> Result<()> {
     let Some(times) = act.shard.clock().trusted_times() else { return Ok(()) };
     let find = |view: &View| {
         let retention = Retention::agreed(view, act.shard, times.minimum_us)?;
-        let (end_seq, mut found) = (first_too_young(view, times.minimum_us)?, Vec::new());
+        let end_seq = first_too_young(view, times.minimum_us)?;
+        let mut found = Vec::new();
         for request in open_requests(view)? {
             let due = due_of(view, &request.positions.within(0, end_seq), &retention)?;
             let with_key = |seq| Ok((seq, view.collection.read_leaf(seq)?.key.unwrap_or_default()));
@@ -146,7 +148,8 @@ pub fn erase_due(act: &Act<'_>, id: CollectionId) -> Result<()> {
     };
     // The rules stay as they are, because `act` excludes changes of settings and holds.
     let Some((view, found)) = act.read_collection(id, find)? else { return Ok(()) };
-    let (view, mut newest_open_seq) = (&view, None);
+    let view = &view;
+    let mut newest_open_seq = None;
     for (due, request) in found {
         if !due.is_empty() {
             erase(act, view, &due, &request)?;
@@ -188,9 +191,11 @@ fn first_too_young(view: &View, now_us: i64) -> Result<u64> {
 /// The records at `positions` that may be erased now. The earlier revisions of a personal key are erased with them
 /// (`read/keys.rs`).
 fn due_of(view: &View, positions: &Positions, retention: &Retention<'_>) -> Result<BTreeSet<u64>> {
-    let (collection, mut due) = (&view.collection, BTreeSet::new());
+    let collection = &view.collection;
+    let mut due = BTreeSet::new();
     'records: for seq in positions.iter() {
-        let (mut revisions, mut next_seq) = (Vec::new(), Some(seq));
+        let mut revisions = Vec::new();
+        let mut next_seq = Some(seq);
         while let Some(seq) =
             next_seq.filter(|seq| !collection.is_erased(*seq) && !due.contains(seq))
         {
@@ -208,7 +213,8 @@ fn due_of(view: &View, positions: &Positions, retention: &Retention<'_>) -> Resu
 
 /// Logs the erasure of the records `due`, given with their keys, with the reason and the user of the request.
 fn erase(act: &Act<'_>, view: &View, due: &[(u64, Bytes)], request: &Request) -> Result<()> {
-    let (shard, collection) = (act.shard, &view.collection);
+    let shard = act.shard;
+    let collection = &view.collection;
     let _gate = collection.gate.write();
     let state = shard.snapshot();
     let Some(now) = state.live(collection.id) else { return Ok(()) };
@@ -227,7 +233,8 @@ fn erase(act: &Act<'_>, view: &View, due: &[(u64, Bytes)], request: &Request) ->
         keys += u64::from(collection.is_newest_of(key, *seq, now.end_seq)?);
     }
     collection.check_end()?;
-    let (records, reason) = (positions.count(), request.reason.clone());
+    let records = positions.count();
+    let reason = request.reason.clone();
     let erasure = Erasure { positions, records, keys, reason };
     let mut batch = BatchBuilder::new(act.permit, None).by(request.actor.clone());
     batch.part(collection.id);

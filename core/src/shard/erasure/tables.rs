@@ -173,7 +173,8 @@ fn tables_with(
 
 /// Whether a table has an entry of one of the `records`. This reads all of it.
 fn has_any_entry(table: &Arc<Table>, records: &Positions, cancel: &dyn Cancel) -> Result<bool> {
-    let (meta, mut is_found) = (table.meta(), false);
+    let meta = table.meta();
+    let mut is_found = false;
     if records.meets(meta.min_seq, meta.max_seq + 1) {
         cancel.check()?;
         table.verify(&mut |entry| {

@@ -44,7 +44,8 @@ fn damaged(clock: &SimClock, are_in_tables: bool, wrong_bytes: u64) -> SimDisk {
 fn a_ledger_with_a_damaged_end_does_not_prevent_writes_to_other_collections() {
     let clock = SimClock::new(0);
     let db = options(damaged(&clock, true, 9), &clock, 2).open("/db").unwrap();
-    let (damaged, other) = (db.collection("damaged"), db.collection("other"));
+    let damaged = db.collection("damaged");
+    let other = db.collection("other");
     let error = damaged.insert(("c", doc! {})).unwrap_err();
     assert_eq!(error.code(), Code::Corrupt, "{error}");
     assert!(error.to_string().contains("blockchain_000001.dat"), "{error}");
@@ -67,7 +68,8 @@ fn if_the_newest_keys_of_a_collection_are_lost_only_this_one_is_read_only() {
         let db = options(disk, &clock, 2).read_only(is_reader).open("/db").unwrap();
         let warnings = db.database().recovery.warnings.join("\n");
         assert!(warnings.contains("blockchain_000001.dat"), "{warnings}");
-        let (damaged, other) = (db.collection("damaged"), db.collection("other"));
+        let damaged = db.collection("damaged");
+        let other = db.collection("other");
         assert!(other.get("b").unwrap().is_some());
         assert!(damaged.get("a").unwrap().is_some(), "other blocks are readable");
         // The key may be the lost one, so no answer would be certain.
@@ -112,7 +114,8 @@ fn one_wrong_byte_that_prevents_writes_is_corrected_and_reported() {
 
 #[test]
 fn a_process_that_is_killed_again_and_again_signs_its_blocks() {
-    let (clock, mut disk) = (SimClock::new(0), SimDisk::new());
+    let clock = SimClock::new(0);
+    let mut disk = SimDisk::new();
     for seed in 0..30 {
         let db = options(disk.clone(), &clock, seed).open("/db").unwrap();
         let records = db.create_collection("c", CollectionOptions::new().if_not_exists(true));
@@ -132,7 +135,8 @@ fn a_process_that_is_killed_again_and_again_signs_its_blocks() {
 
 #[test]
 fn the_first_signature_is_early_after_a_crash_but_not_in_a_new_database() {
-    let (clock, mut disk) = (SimClock::new(0), SimDisk::new());
+    let clock = SimClock::new(0);
+    let mut disk = SimDisk::new();
     for has_crashed in [false, true] {
         let db = options(disk.clone(), &clock, u64::from(has_crashed)).open("/db").unwrap();
         let records = db.create_collection("c", CollectionOptions::new().if_not_exists(true));

@@ -52,7 +52,8 @@ impl Gathered {
     }
 
     fn read_descriptors(&mut self, shard: &Shard, view: &View) -> Result<()> {
-        let (state, key) = (shard.snapshot(), view.descriptor.key());
+        let state = shard.snapshot();
+        let key = view.descriptor.key();
         let system = &state.collections[&state.system];
         while let Some(leaf) = system.get(key.as_bytes(), Some(self.revisions + 1))? {
             let settings = leaf.body().map(|body| Document::from_trusted(body).get("settings"));
@@ -68,7 +69,8 @@ impl Gathered {
     }
 
     fn read_erasures(&mut self, view: &View) -> Result<()> {
-        let (collection, erasures) = (&view.collection, view.collection.erasures_for_table());
+        let collection = &view.collection;
+        let erasures = view.collection.erasures_for_table();
         let new = erasures.leaves.iter().skip(self.erasures);
         let end_seq = if self.has_had_expiry { view.end_seq } else { 0 };
         for named in new.take_while(|it| it.seq < end_seq) {
@@ -111,9 +113,11 @@ impl StatementWriter<'_> {
     /// Adds a leaf without facts, unless the log has one from `since_us` on. It proves that no record was written meanwhile. The
     /// system collection has only records.
     pub fn mark_time(&self, since_us: i64) -> Result<()> {
-        let (shard, view) = (self.shard, self.asked);
+        let shard = self.shard;
+        let view = self.asked;
         let _turn = view.collection.maps.stating.lock();
-        let (permit, state) = (shard.permit()?, shard.snapshot());
+        let permit = shard.permit()?;
+        let state = shard.snapshot();
         let view = state.view_of(&view.collection, &view.descriptor.name)?;
         let may_write =
             view.collection.id != state.system && shard.env.levels.all_read(Level::Archives);

@@ -122,7 +122,8 @@ impl Maps {
 impl Held {
     /// Adds a full run in the place of those that it overlaps.
     fn add_full(&mut self, run: Arc<Run>) {
-        let (seqs, definition) = (run.seqs(), &run.footer.definition);
+        let seqs = run.seqs();
+        let definition = &run.footer.definition;
         let overlaps = |other: &Run| other.seqs().start < seqs.end && seqs.start < other.seqs().end;
         self.full.retain(|other| other.footer.definition != *definition || !overlaps(other));
         self.full.insert(self.full.partition_point(|other| other.seqs().start < seqs.start), run);
@@ -151,8 +152,9 @@ impl OpenCollection {
     }
 
     fn load_maps(&self) -> Result<Held> {
-        let (folder, erasures, mut held) =
-            (&self.maps.folder, self.erasures.load_full(), Held::default());
+        let folder = &self.maps.folder;
+        let erasures = self.erasures.load_full();
+        let mut held = Held::default();
         let mut runs = folder.load(&self.ledger)?;
         runs.retain(|run| run.compare_erased(&erasures.positions).is_le());
         // A crash can leave a run and those that it has replaced.
@@ -229,7 +231,8 @@ impl OpenCollection {
         // The next cosignature replaces a damaged file.
         let cosigned = unless_corrupt(self.cosigned.note(env, &self.dir))?.flatten();
         let cosigned_size = cosigned.map_or(0, |note| note.signed.size);
-        let (now_us, erasures) = (env.host.clock.monotonic_us(), self.erasures.load_full());
+        let now_us = env.host.clock.monotonic_us();
+        let erasures = self.erasures.load_full();
         self.with_maps(|held| {
             let newest =
                 |size: u64| held.statements.iter().map(|it| it.seq).rfind(|seq| *seq < size);
@@ -276,7 +279,8 @@ impl OpenCollection {
         env: &Environment,
         cancel: &dyn Cancel,
     ) -> Result<bool> {
-        let (maps, folder) = (&self.maps, &self.maps.folder);
+        let maps = &self.maps;
+        let folder = &self.maps.folder;
         let Some(_turns) = maps.building.try_lock().zip(maps.tails.try_lock()) else {
             return Ok(false);
         };

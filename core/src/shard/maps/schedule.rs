@@ -121,10 +121,12 @@ impl<'a> RunBuilder<'a> {
     /// caller has the turn.
     pub(super) fn build_run(&self, has_caller: bool) -> Result<bool> {
         let &RunBuilder { env, view, cancel, .. } = self;
-        let (collection, wanted) = (&view.collection, view.descriptor.maps()?);
+        let collection = &view.collection;
+        let wanted = view.descriptor.maps()?;
         collection.sweep_maps(env, &wanted)?;
         let erasures = collection.erasures_for_table();
-        let (unit, end_seq) = (collection.unit_leaves(), collection.ledger.position().end_seq);
+        let unit = collection.unit_leaves();
+        let end_seq = collection.ledger.position().end_seq;
         for definition in &wanted {
             let known = collection.with_maps(|held| Ok(held.full_of(definition)))?;
             let Some(seqs) = next_run(&known, unit, end_seq, &erasures.positions, has_caller)
@@ -232,7 +234,8 @@ mod tests {
         );
         assert!(layout(0).is_empty());
         for units in 1..3000 {
-            let (before, now) = (layout(units - 1), layout(units));
+            let before = layout(units - 1);
+            let now = layout(units);
             assert!(now.len() as u64 <= units / UNITS_MAX + 5 && now.last().unwrap().end == units);
             assert!(
                 before

@@ -55,7 +55,8 @@ impl<'a> StatementWriter<'a> {
     /// share one. It is not signed yet.
     pub fn state(mut self, since_us: i64, coverage: Option<&Coverage>) -> Result<Arc<Stated>> {
         let StatementWriter { shard, env, asked, .. } = self;
-        let (collection, name) = (&asked.collection, &asked.descriptor.name);
+        let collection = &asked.collection;
+        let name = &asked.descriptor.name;
         let deadline_us = env.host.clock.monotonic_us() + PATIENCE_US;
         supervision::rest();
         let mut turn = collection.maps.stating.lock();
@@ -135,7 +136,8 @@ impl<'a> StatementWriter<'a> {
 
     /// Ends the block, and builds the tails. Returns `None` if full runs are missing, or if an erasure has arrived meanwhile.
     fn draft(&self, view: &View, cancel: &dyn Cancel) -> Result<Option<Draft>> {
-        let (env, collection) = (self.env, &view.collection);
+        let env = self.env;
+        let collection = &view.collection;
         self.shard.sealer.note_maps(env)?;
         if collection.ledger.position().end_seq < view.end_seq {
             self.shard.seal(collection.id)?;
@@ -159,13 +161,13 @@ impl<'a> StatementWriter<'a> {
             let full = view.descriptor.maps()?.into_iter().map(|it| (held.full_of(&it), it));
             Ok((full.collect::<Vec<_>>(), tails.cloned().collect::<Vec<_>>()))
         })?;
-        let (end, erasures) =
-            (collection.ledger.position().end_seq, collection.erasures_for_table());
+        let end = collection.ledger.position().end_seq;
+        let erasures = collection.erasures_for_table();
         if erasures.leaves.last().is_some_and(|leaf| leaf.seq >= end) {
             return Ok(None);
         }
-        let (mut statement, mut all) =
-            (Statement { end, erased: erasures.records, maps: Vec::new() }, Vec::new());
+        let mut statement = Statement { end, erased: erasures.records, maps: Vec::new() };
+        let mut all = Vec::new();
         for (full, definition) in known.0 {
             let (runs, covered) = unbroken(&full);
             let is_outdated =
@@ -203,9 +205,12 @@ impl<'a> StatementWriter<'a> {
 
     /// Commits the leaf, unless an erasure has arrived.
     fn commit_statement(&self, view: &View, permit: Permit, draft: Draft) -> Result<()> {
-        let (env, collection, (statement, runs)) = (self.env, &view.collection, draft);
-        let (body, facts, used_us) =
-            (statement.to_document()?, self.facts.clone(), AtomicU64::new(0));
+        let env = self.env;
+        let collection = &view.collection;
+        let (statement, runs) = draft;
+        let body = statement.to_document()?;
+        let facts = self.facts.clone();
+        let used_us = AtomicU64::new(0);
         let mut stated = Stated { seq: 0, statement, time_us: 0, facts, runs, used_us };
         let gate = collection.gate.read();
         self.shard.snapshot().view_of(collection, &view.descriptor.name)?;
@@ -239,9 +244,11 @@ impl<'a> StatementWriter<'a> {
 impl View {
     /// The newest statement, if it is complete for all leaves of this view.
     pub fn current_statement(&self) -> Result<Option<Arc<Stated>>> {
-        let (collection, wanted) = (&self.collection, self.descriptor.maps()?);
+        let collection = &self.collection;
+        let wanted = self.descriptor.maps()?;
         let Some(newest) = collection.statements()?.pop() else { return Ok(None) };
-        let (seq, Statement { end, maps, .. }) = (newest.seq, &newest.statement);
+        let seq = newest.seq;
+        let Statement { end, maps, .. } = &newest.statement;
         let is_last = match self.end_seq.saturating_sub(seq) {
             ..=1 => true,
             2 => collection

@@ -198,13 +198,15 @@ const AHEAD_US_MAX: i64 = 10_000_000;
 /// Fails with `precondition_failed` if the time `time_us` of another group is too far ahead. Commit times never go back, so one
 /// wrong clock would otherwise date the records of all groups. Only the leader decides this, before it logs the time.
 pub(in crate::shard) fn check_time(shard: &Shard, time_us: i64) -> Result<()> {
-    let (clock_us, last_us) = (shard.env.times.now_us(), shard.current().last_time_us);
+    let clock_us = shard.env.times.now_us();
+    let last_us = shard.current().last_time_us;
     // Groups whose times are all ahead already must still be able to follow each other.
     let own_us = if last_us.saturating_sub(clock_us) > AHEAD_US_MAX { last_us } else { clock_us };
     if time_us.saturating_sub(own_us) <= AHEAD_US_MAX {
         return Ok(());
     }
-    let (group, time) = (shard.env.group, Timestamp::from_micros(time_us));
+    let group = shard.env.group;
+    let time = Timestamp::from_micros(time_us);
     let detail = format!(
         "group {group} refuses the time {time} of another group, which is {} s ahead of the clock of its leader; \
          `blockdb cluster status` names the wrong clock, or the group whose times are ahead",

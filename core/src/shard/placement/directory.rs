@@ -448,7 +448,8 @@ pub(in crate::shard) fn retire_groups(act: &Act<'_>) -> Result<()> {
 
 /// Records that all further groups wait for their recovery. `incarnation` is that of group 0, which has just been recovered.
 pub fn suspend_groups(shard: &Shard, incarnation: u64) -> Result<()> {
-    let (act, state) = (Act::begin(shard)?, shard.snapshot());
+    let act = Act::begin(shard)?;
+    let state = shard.snapshot();
     let Some(directory) = state.groups() else { return Ok(()) };
     // The groups may know stamps of records that this directory has lost. The incarnation is far higher than those.
     for name in &directory.moving {

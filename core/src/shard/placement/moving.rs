@@ -120,7 +120,8 @@ impl MoveSource<'_> {
         if ledger.position().end_seq <= first_seq {
             self.0.write_blocks()?;
         }
-        let (mut leaves, mut bytes) = (Vec::new(), 0);
+        let mut leaves = Vec::new();
+        let mut bytes = 0;
         for leaf in ledger.iter(first_seq, true) {
             let leaf = CarriedLeaf::of(id, &leaf?)?;
             bytes += leaf.logged_bytes()?;
@@ -135,7 +136,8 @@ impl MoveSource<'_> {
     /// Ends all writes to a collection in its source, and signs its log. `target` is its descriptor in the target.
     pub fn stop(self, order: Order, target: &Descriptor) -> Result<Departure> {
         let Self(shard) = self;
-        let (act, id) = (begin_step(shard, order)?, order.id);
+        let act = begin_step(shard, order)?;
+        let id = order.id;
         let descriptor = self.describe(id)?;
         let collection = shard.collection(id)?;
         if descriptor.status == Status::Live {
@@ -283,7 +285,8 @@ impl MoveTarget<'_> {
     /// Continues a collection in its target. Fails with `integrity_violation` if its log differs from that of the source.
     pub fn adopt(self, order: Order, departure: &Departure) -> Result<()> {
         let Self(shard) = self;
-        let (act, id) = (begin_step(shard, order)?, order.id);
+        let act = begin_step(shard, order)?;
+        let id = order.id;
         let Some(view) = self.arriving(id) else {
             return if self.has_adopted(id) { Ok(()) } else { Err(outdated(id)) };
         };

@@ -23,7 +23,8 @@ impl View {
     /// The leaves from [`View::end_in_source`] to the first revision that is known to be later than `time`.
     pub fn undated_at(&self, time: Timestamp) -> Result<Range<u64>> {
         let mut low = self.seq_about(time.micros().saturating_sub(AHEAD_US_MAX))?;
-        let (mut high, mut later) = (self.end_seq, self.end_seq);
+        let mut high = self.end_seq;
+        let mut later = self.end_seq;
         while low < high {
             let middle = low + (high - low) / 2;
             match self.first_committed(middle..high)? {

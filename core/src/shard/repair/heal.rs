@@ -80,7 +80,8 @@ impl Heals {
         for ((id, place), damaged) in
             waiting.into_iter().filter(|((id, _), _)| scope.takes_id(shard, *id))
         {
-            let (state, kind) = (shard.snapshot(), KINDS[place]);
+            let state = shard.snapshot();
+            let kind = KINDS[place];
             let is_optional = kind.queue(&shard.env).is_some();
             let view =
                 state.collections.get(&id).filter(|view| !view.descriptor.status.is_emptied());
@@ -216,7 +217,8 @@ fn use_tables(
         let new = written.manifest.index(index.id);
         let entry = manifest.index_entry(index.id);
         replace(&mut entry.tables, &old.index(index.id).tables, &new.tables);
-        (entry.built_seq, entry.has_all_values) = (new.built_seq, new.has_all_values);
+        entry.built_seq = new.built_seq;
+        entry.has_all_values = new.has_all_values;
         entry.has_all_words = new.has_all_words;
     }
     collection.store_manifest(env, &manifest)?;

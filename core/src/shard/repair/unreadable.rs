@@ -41,7 +41,8 @@ impl RepairedCollection {
         let mut unreadable = Unreadable::default();
         let error = error.again().note("the ledger cannot be read, so nothing was rebuilt");
         unreadable.note(0..collection.ledger.position().end_seq, None, error);
-        let (name, lost) = (descriptor.name.clone(), unreadable.into_lost());
+        let name = descriptor.name.clone();
+        let lost = unreadable.into_lost();
         RepairedCollection { name, records: 0, indexes: 0, corrected: 0, lost }
     }
 }

@@ -82,7 +82,8 @@ impl Agreed {
             }
             TAG_BATCH => {
                 let (epoch, number, count) = reader.get()?;
-                let (bytes, first) = (bytes.clone(), reader.at);
+                let bytes = bytes.clone();
+                let first = reader.at;
                 Ok(Agreed::Batch(AgreedBatch { epoch, number, count, bytes, first }))
             }
             tag => Err(malformed(&format!("unknown kind {tag} of a replicated entry"))),

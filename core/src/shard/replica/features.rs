@@ -9,7 +9,8 @@ use crate::shard::replica::level::{Level, Levels};
 
 /// The features that `descriptor` uses, each with its level.
 fn features_of(descriptor: &Descriptor) -> Result<Vec<(Level, &'static str)>> {
-    let (settings, mut used) = (&descriptor.settings, Vec::new());
+    let settings = &descriptor.settings;
+    let mut used = Vec::new();
     let mut note = |is_used: bool, level, name| used.extend(is_used.then_some((level, name)));
     note(settings.personal_keys, Level::Archives, "a collection with personal keys");
     note(settings.columns.is_some(), Level::Archives, "the setting `columns`");

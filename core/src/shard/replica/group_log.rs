@@ -81,7 +81,8 @@ fn kind_of(frame: &Frame) -> Result<u8> {
 /// Applies the committed entries of the replicated log in the folder `dir`. The shard must be read-only and in the state
 /// of its restart point.
 pub fn replay(shard: &Shard, dir: &Path) -> Result<Replayed> {
-    let (vfs, id) = (&shard.env.host.vfs, shard.env.database_id.0);
+    let vfs = &shard.env.host.vfs;
+    let id = shard.env.database_id.0;
     let read = |each: &mut dyn FnMut(Frame) -> Result<()>| {
         let mut of_group = |frame: Frame| match frame.shard == shard.env.group {
             true => each(frame),
@@ -92,7 +93,8 @@ pub fn replay(shard: &Shard, dir: &Path) -> Result<Replayed> {
     // The last committed entry is only known at the end of the log, so it is read twice.
     let mut contents = Contents::default();
     read(&mut |frame| contents.read(&frame))?;
-    let (from, committed) = (shard.snapshot().applied + 1, contents.committed);
+    let from = shard.snapshot().applied + 1;
+    let committed = contents.committed;
     let mut replayed = Replayed::default();
     if committed >= from {
         read(&mut |frame| {

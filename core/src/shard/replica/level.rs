@@ -140,7 +140,8 @@ impl Levels {
 
     /// Messages for operators about those of `members` that are refused, or for which an upgrade waits.
     pub fn problems(&self, members: &BTreeSet<u64>) -> Vec<String> {
-        let (nodes, recorded) = (self.nodes.lock(), self.recorded());
+        let nodes = self.nodes.lock();
+        let recorded = self.recorded();
         let is_refused = |node: &&u64| nodes.known.get(node).is_some_and(|known| *known < recorded);
         let refused = members.iter().filter(is_refused);
         let mut problems: Vec<String> =

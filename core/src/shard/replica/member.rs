@@ -51,7 +51,8 @@ impl Identity {
         let hash = |part: &[u8]| -> [u8; 32] {
             Sha256::new().chain_update("blockdb cluster\n").chain_update(part).finalize().into()
         };
-        let (origin, whole) = (hash(&self.group[..4]), hash(&self.group[..]));
+        let origin = hash(&self.group[..4]);
+        let whole = hash(&self.group[..]);
         let mut shown = self.group;
         shown[..4].copy_from_slice(&origin[..4]);
         shown[6..].copy_from_slice(&whole[..10]);
@@ -100,7 +101,8 @@ impl Run {
 
 impl Run {
     fn member(&self, identity: Identity, index: u64, seen: u64) -> Member {
-        let (term, epoch) = (self.term, self.epoch_at(index));
+        let term = self.term;
+        let epoch = self.epoch_at(index);
         let seen = if bug!("read_before_seen") { index } else { seen };
         Member { identity, term, epoch, members: Members::clone(&self.members), seen }
     }

@@ -105,7 +105,8 @@ fn follow_archive(shard: &Shard, view: &View) -> Result<Followed> {
 
 /// Makes an empty group begin with the incarnation `incarnation` of its system collection. It replaces a group without any replica.
 pub fn begin_empty(shard: &Shard, incarnation: u64) -> Result<()> {
-    let (act, state) = (Act::begin(shard)?, shard.snapshot());
+    let act = Act::begin(shard)?;
+    let state = shard.snapshot();
     let descriptor = Descriptor::clone(&state.collections[&state.system].descriptor);
     act.record(&Descriptor { predecessors: incarnation - 1, ..descriptor }, None)
 }

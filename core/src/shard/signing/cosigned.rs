@@ -75,7 +75,8 @@ impl Cosigned {
         if !self.is_unsynced.swap(false, Ordering::AcqRel) {
             return Ok(());
         }
-        let (path, vfs) = (path(dir), &*env.host.vfs);
+        let path = path(dir);
+        let vfs = &*env.host.vfs;
         let Some(file) = found(vfs.open(&path, Access::ReadWrite)).during("open", &path)? else {
             return Ok(());
         };

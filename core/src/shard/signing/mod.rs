@@ -453,7 +453,8 @@ impl Signing {
 
 /// The collections of `scope` that wait for a signature, and since when.
 fn waiting_in(shard: &Shard, scope: Scope) -> BTreeMap<CollectionId, u64> {
-    let (state, mut waiting) = (shard.snapshot(), shard.sealer.unsigned.lock().clone());
+    let state = shard.snapshot();
+    let mut waiting = shard.sealer.unsigned.lock().clone();
     waiting.retain(|id, _| scope.takes_if(|| state.collections.get(id).is_some_and(needs_archive)));
     waiting
 }

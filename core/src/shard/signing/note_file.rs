@@ -55,7 +55,8 @@ pub(in crate::shard) fn sync_note(env: &Environment, collection: &OpenCollection
     if !collection.has_unsynced_note.swap(false, Ordering::AcqRel) {
         return Ok(());
     }
-    let (path, vfs) = (note_path(collection), &*env.host.vfs);
+    let path = note_path(collection);
+    let vfs = &*env.host.vfs;
     match vfs.open(&path, Access::ReadWrite).and_then(|file| file.sync_data()) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
         synced => synced.and_then(|()| vfs.sync_dir(&collection.dir)).during("sync", &path),

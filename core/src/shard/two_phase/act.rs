@@ -461,7 +461,8 @@ impl Participant<'_> {
 /// Checks that all records belong to live collections, and that no other transaction has prepared a write to their
 /// keys.
 pub(super) fn check_parts(state: &ShardState, stage: &Stage, draft: &Draft) -> Result<()> {
-    let (txn, staged) = (draft.terms.txn, &draft.payload[draft.staged_at..]);
+    let txn = draft.terms.txn;
+    let staged = &draft.payload[draft.staged_at..];
     for part in &draft.parts {
         let id = part.collection;
         if id == state.system || state.live(id).is_none() {

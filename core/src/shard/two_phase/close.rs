@@ -79,7 +79,9 @@ impl Participant<'_> {
         if let Err(refusal) = claimed {
             return Ok(Err(refusal));
         }
-        let (txn, attempt, time_us) = (draft.terms.txn, draft.terms.attempt, stage.time_us);
+        let txn = draft.terms.txn;
+        let attempt = draft.terms.attempt;
+        let time_us = stage.time_us;
         let prepared = Step::Prepare(Arc::new(draft.at(time_us)));
         self.stage_step(commit_state, stage, prepared, Some(holder))?;
         let decision = Decision { verdict: Verdict::Commit, attempt, time_us, shares };

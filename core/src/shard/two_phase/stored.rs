@@ -28,7 +28,8 @@ impl Field for TwoPhase {
 
     fn take(from: &mut &[u8]) -> Option<Self> {
         let (floor_ms, steps, decided): (_, Vec<Bytes>, Vec<Bytes>) = Field::take(from)?;
-        let (mut prepared, mut decisions) = (OrdMap::new(), OrdMap::new());
+        let mut prepared = OrdMap::new();
+        let mut decisions = OrdMap::new();
         for step in steps.into_iter().chain(decided) {
             match Step::decode(step).ok()? {
                 Step::Prepare(found) => drop(prepared.insert(found.terms.txn, found)),

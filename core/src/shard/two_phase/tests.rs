@@ -431,7 +431,8 @@ fn the_oldest_tombstones_are_evicted_and_transactions_of_their_time_stay_refused
 fn any_sequence_of_steps_is_stored_and_replayed_exactly() {
     for seed in 0..200 {
         let mut dice = Dice::new(seed);
-        let (mut state, mut trail) = (TwoPhase::default(), StepTrail::new(TwoPhase::default()));
+        let mut state = TwoPhase::default();
+        let mut trail = StepTrail::new(TwoPhase::default());
         let mut states = vec![state.clone()];
         let mut behind = 0;
         let mut time_us = NOW_US;

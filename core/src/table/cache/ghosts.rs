@@ -80,7 +80,8 @@ impl Ghosts {
     #[inline]
     fn slot(&self, key: CacheKey) -> Option<(&AtomicU64, u64)> {
         // The second hash makes the sample independent of the shard, which follows from the first one.
-        let (hash, shift) = (hash((hash(key), 0)), self.shift.load(Relaxed));
+        let hash = hash((hash(key), 0));
+        let shift = self.shift.load(Relaxed);
         if hash.trailing_zeros() < shift {
             return None;
         }

@@ -26,7 +26,8 @@ impl RecentKeys {
 
     /// Notes an event of `key`. Returns whether one of the last `events` had this key too.
     pub fn note(&self, key: CacheKey, events: u32) -> bool {
-        let (hash, number) = (hash(key), self.events.fetch_add(1, Relaxed));
+        let hash = hash(key);
+        let number = self.events.fetch_add(1, Relaxed);
         let before = self.slot(hash).swap(hash >> 32 << 32 | u64::from(number), Relaxed);
         before >> 32 == hash >> 32 && number.wrapping_sub(before as u32) <= events
     }

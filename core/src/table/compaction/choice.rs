@@ -126,7 +126,8 @@ impl<'a> Choice<'a> {
     /// because each is then more than twice as large as the newer ones.
     fn merge_newest(&self) -> Option<Job> {
         let tables = self.within_limits(self.level(0).iter());
-        let (mut count, mut newer_bytes) = (0, 0);
+        let mut count = 0;
+        let mut newer_bytes = 0;
         for (newer, table) in tables.iter().enumerate() {
             if table.file_bytes <= 2 * newer_bytes {
                 count = newer + 1;

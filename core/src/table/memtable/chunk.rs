@@ -21,13 +21,15 @@ struct Slot {
 
 impl Slot {
     fn new(key: &[u8], rank: u64, seq: u64, tail_start: usize) -> Self {
-        let (key_bytes, tail_start) = (key.len() as u32, tail_start as u32);
+        let key_bytes = key.len() as u32;
+        let tail_start = tail_start as u32;
         Slot { head: head_of(key), rank, seq, key_bytes, tail_start }
     }
 
     /// The data that orders keys with equal heads: the length of the head, and the rest of the key.
     fn rest<'t>(&self, tails: &'t [u8]) -> (usize, &'t [u8]) {
-        let (key_bytes, start) = (self.key_bytes as usize, self.tail_start as usize);
+        let key_bytes = self.key_bytes as usize;
+        let start = self.tail_start as usize;
         let end = start + key_bytes.saturating_sub(HEAD_BYTES);
         (key_bytes.min(HEAD_BYTES), &tails[start..end])
     }

@@ -27,7 +27,8 @@ pub(super) struct Run {
 impl Run {
     /// A run of one sorted chunk, which must not be empty.
     pub fn of(chunk: Chunk) -> Self {
-        let (entries, tail_bytes) = (chunk.len(), chunk.tail_bytes());
+        let entries = chunk.len();
+        let tail_bytes = chunk.tail_bytes();
         Run { chunks: vec![Arc::new(chunk)], entries, tail_bytes }
     }
 
@@ -193,7 +194,8 @@ impl ChunkCursor {
                     Direction::Forward => 0,
                     Direction::Reverse => chunk.len() - 1,
                 };
-                (self.number, self.chunk) = (next, chunk.clone());
+                self.number = next;
+                self.chunk = chunk.clone();
             }
         }
         self.key.clear();

@@ -64,7 +64,8 @@ fn a_cancelled_compaction_gives_up_and_leaves_nothing() {
     let before = room.disk.names();
     let inputs = tables.iter().map(|table| table.meta().number).collect();
     let job = Job { level_from: 0, level_to: 1, inputs, trivial_move: false };
-    let (options, cancel) = (small_options(), CancelFlag::default());
+    let options = small_options();
+    let cancel = CancelFlag::default();
     cancel.request();
     let mut number = 100;
     let mut take_number = || {

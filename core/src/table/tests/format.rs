@@ -19,7 +19,8 @@ fn is_named_corruption(error: &crate::Error, path: &Path) -> bool {
 /// A table with several data blocks, revisions, and more than one filter page.
 fn one_table(room: &mut Room, compression: Compression) -> Arc<Table> {
     let entries = (0..520u64).map(|number| {
-        let (key, rank) = (format!("user:{:08}", number / 2), 2 - number % 2);
+        let key = format!("user:{:08}", number / 2);
+        let rank = 2 - number % 2;
         Ok(Entry { key: key.into_bytes(), rank, seq: number / 2 + 1000 * rank })
     });
     let options = TableOptions {

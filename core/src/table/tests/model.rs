@@ -221,7 +221,8 @@ impl Model {
             tables: self.set.metas().concat(),
             ..Manifest::default()
         };
-        let (vfs, dir) = (self.room.pool.vfs(), self.room.files.dir());
+        let vfs = self.room.pool.vfs();
+        let dir = self.room.files.dir();
         manifest.store(vfs, dir, OWNER).unwrap();
         let loaded = Manifest::load(&self.room.pool, dir, OWNER).unwrap();
         assert_eq!(loaded.as_ref(), Some(&manifest));
@@ -418,7 +419,8 @@ fn tables_max(model: &Model) -> usize {
 #[test]
 fn many_small_flushes_of_growing_keys_leave_few_tables_and_few_rewrites() {
     let (model, rewrites) = with_many_small_flushes(|number| format!("time-{number:08}"));
-    let (tables, tables_max) = (model.set.tables().count(), tables_max(&model));
+    let tables = model.set.tables().count();
+    let tables_max = tables_max(&model);
     assert!(tables <= tables_max, "{tables} tables, not up to {tables_max}");
     let rewrites_max = 2.0 * (model.set.entries() as f64).log2();
     assert!(rewrites <= rewrites_max, "{rewrites} rewrites of an entry, not up to {rewrites_max}");
@@ -428,7 +430,8 @@ fn many_small_flushes_of_growing_keys_leave_few_tables_and_few_rewrites() {
 fn many_small_flushes_of_unordered_keys_leave_few_tables_and_few_rewrites() {
     let unordered = |number: u64| format!("{:016x}", number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
     let (model, rewrites) = with_many_small_flushes(unordered);
-    let (tables, tables_max) = (model.set.tables().count(), tables_max(&model));
+    let tables = model.set.tables().count();
+    let tables_max = tables_max(&model);
     assert!(tables <= tables_max, "{tables} tables, not up to {tables_max}");
     // Merges on level 0 are logarithmic. A merge into level 1 rewrites a limited multiple.
     let on_level0 = 2.0 * (model.set.entries() as f64).log2();

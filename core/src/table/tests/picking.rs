@@ -18,7 +18,8 @@ fn meta(number: u32, first: &str, last: &str, bytes: u64) -> TableMeta {
 }
 
 fn options() -> CompactionOptions {
-    let (level1_bytes, small_bytes) = (100, 0);
+    let level1_bytes = 100;
+    let small_bytes = 0;
     CompactionOptions {
         level0_tables: 2,
         level1_bytes,

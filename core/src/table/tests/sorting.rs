@@ -8,7 +8,8 @@ use super::*;
 fn a_sorter_returns_all_entries_on_one_level_and_leaves_no_other_file() {
     let mut room = Room::new(0);
     // Enough memory for reading ten tables at once, so that many merges take place.
-    let (files, cache) = (room.files.clone(), room.cache.clone());
+    let files = room.files.clone();
+    let cache = room.cache.clone();
     let mut sorter = Sorter::new(files, cache, small_options(), 40 << 10);
     let next_number = &mut room.next_number;
     let mut take_number = || {
@@ -47,7 +48,8 @@ fn a_sorter_returns_all_entries_on_one_level_and_leaves_no_other_file() {
         *count += change;
         Some(*count)
     });
-    let (most, tables) = (counts.max().unwrap(), metas.len() as i32);
+    let most = counts.max().unwrap();
+    let tables = metas.len() as i32;
     assert!(most < tables * 3 / 2, "{most} files at once for {tables} tables");
     expected.sort_by(|a, b| a.key.cmp(&b.key).then(b.rank.cmp(&a.rank)));
     // This fails if tables overlap.
@@ -59,7 +61,8 @@ fn a_sorter_returns_all_entries_on_one_level_and_leaves_no_other_file() {
 #[test]
 fn a_sorter_writes_growing_keys_once() {
     let mut room = Room::new(0);
-    let (files, cache) = (room.files.clone(), room.cache.clone());
+    let files = room.files.clone();
+    let cache = room.cache.clone();
     let mut sorter = Sorter::new(files, cache, TableOptions::default(), 0);
     let next_number = &mut room.next_number;
     let mut take_number = || {

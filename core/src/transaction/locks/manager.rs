@@ -182,7 +182,8 @@ impl Inner {
         waits.suspend(&running, owner);
         self.break_cycles(&mut waits, owner);
         self.end_if_closing(&mut waits, owner);
-        let (wanted, lock) = (Wanted::Lock(lock), (!upgrade).then_some(lock));
+        let wanted = Wanted::Lock(lock);
+        let lock = (!upgrade).then_some(lock);
         Begun::Waits(Box::new(Wait { wanted, lock, waiter, deadline, running }))
     }
 
@@ -317,7 +318,8 @@ impl Inner {
             0 => String::new(),
             more => format!(" and {more} more"),
         };
-        let (what, whose) = (on.told(), named.join(", "));
+        let what = on.told();
+        let whose = named.join(", ");
         Error::new(
             Code::LockTimeout,
             format!("transaction {owner} timed out waiting for {what}, held by {whose}{more}"),

@@ -141,7 +141,8 @@ impl Owner {
     /// does this first when it runs again. Errors are those of [`Owner::lock`].
     pub fn resume(&mut self) -> Result<()> {
         let Some(wait) = &self.wait else { return Ok(()) };
-        let (lock, wanted) = (wait.lock, wait.wanted.clone());
+        let lock = wait.lock;
+        let wanted = wait.wanted.clone();
         let waited = self.manager.finish(self.id, &mut self.wait);
         if self.wait.is_none() {
             match &waited {

@@ -172,7 +172,8 @@ impl Predicates {
             .collect();
         // The mutex is released here, because a predicate may take long.
         let writes = writes.into_iter();
-        let (mut by, mut first) = (Vec::new(), None);
+        let mut by = Vec::new();
+        let mut first = None;
         for (entry, predicate) in predicates {
             let mut writes = writes.clone();
             if let Some((key, _)) = writes.find(|(key, document)| predicate.covers(key, document)) {
@@ -216,7 +217,8 @@ impl Predicates {
     ) -> Option<Overtaken> {
         let slot = slot_of(collection);
         // Collect the writes that other owners have registered for this collection.
-        let (mut prepared, mut waiting) = (Vec::new(), Vec::new());
+        let mut prepared = Vec::new();
+        let mut waiting = Vec::new();
         for entry in self.slots[slot].entries.lock().iter() {
             let foreign = entry.owner != owner && entry.collection == collection;
             if let Kind::Writes { intent, firm } = &entry.kind

@@ -107,7 +107,8 @@ impl Session {
             return self.now(view);
         }
         self.note_read(inner, view);
-        let (collection, reading) = (&view.collection, Arc::new(reading()));
+        let collection = &view.collection;
+        let reading = Arc::new(reading());
         let known = |(id, known): &(CollectionId, Arc<Scanned>)| {
             *id == collection.id && (known.is_everything() || *known == reading)
         };

@@ -59,11 +59,13 @@ impl Session {
         self.take_values(inner, view, &item, &prepared)?;
         // A cancelled write must not follow a later call. Its refusal leaves the transaction open.
         check_wanted().map_err(|error| Error::new(Code::PreconditionFailed, error.detail()))?;
-        let (prev_own, prev_seq) = (own.map(|(at, _)| at), newest.map(|hit| hit.seq));
+        let prev_own = own.map(|(at, _)| at);
+        let prev_seq = newest.map(|hit| hit.seq);
         let number = inner.records;
         let part = inner.parts.entered_mut(collection.id);
         part.push(Staged { item, prepared, revision: found + 1, prev_seq, prev_own, number });
-        (inner.records, inner.bytes) = (records, bytes);
+        inner.records = records;
+        inner.bytes = bytes;
         Ok(())
     }
 
@@ -84,7 +86,8 @@ impl Session {
             for value in own.flat_map(|(_, keys)| &keys.keys) {
                 let lock = crate::shard::index::lock_of(collection.id, index.id, value);
                 self.lock_all(inner, vec![lock], Mode::Exclusive).map_err(|error| {
-                    let (index, name) = (&index.name, &view.descriptor.name);
+                    let index = &index.name;
+                    let name = &view.descriptor.name;
                     error.note(format!(
                         "while locking a value of unique index {index:?} of collection {name:?}"
                     ))
@@ -112,7 +115,8 @@ impl Session {
                 return refused(other);
             }
             let now = self.now(view)?;
-            let (own, revisions) = (item.key.as_bytes(), now.descriptor.settings.revisions);
+            let own = item.key.as_bytes();
+            let revisions = now.descriptor.settings.revisions;
             let Some(seq) = index.conflict(collection, value, own, revisions, now.end_seq)? else {
                 return Ok(());
             };

@@ -21,7 +21,8 @@ fn the_marks_of_all_versions_of_a_schema_are_searched() {
 #[test]
 fn marks_are_found_in_the_schemas_of_pydantic_and_zod() {
     for schema in [include_str!("pydantic.json"), include_str!("zod.json")] {
-        let (db, schema) = (open(), Document::from_json(schema).unwrap().to_object());
+        let db = open();
+        let schema = Document::from_json(schema).unwrap().to_object();
         let orders =
             db.create_collection("orders", CollectionOptions::new().schema(schema)).unwrap();
         let ada = doc! { "kind": "person", "id": "7" }.to_object();

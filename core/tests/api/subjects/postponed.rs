@@ -15,7 +15,8 @@ fn expire(db: &Db) {
 
 #[test]
 fn a_protected_record_is_erased_when_its_minimum_ends() {
-    let (disk, clock) = (SimDisk::new(), SimClock::new(0));
+    let disk = SimDisk::new();
+    let clock = SimClock::new(0);
     let db = options(&disk, &clock, 1).open("/db").unwrap();
     let invoices = db.create_collection("invoices", marked().set("retain_min_days", 10)).unwrap();
     invoices.insert(("old", doc! { "mail": ADA })).unwrap();
@@ -71,7 +72,8 @@ fn a_postponed_erasure_waits_for_all_holds_and_keeps_the_order_of_personal_keys(
 
 #[test]
 fn a_restore_keeps_the_postponed_erasures_of_the_restored_blocks() {
-    let (disk, clock) = (SimDisk::new(), SimClock::new(0));
+    let disk = SimDisk::new();
+    let clock = SimClock::new(0);
     let db = options(&disk, &clock, 1).open("/db").unwrap();
     let users = db.create_collection("users", marked()).unwrap();
     users.insert_many([ADA, "bob@example.org"].map(|mail| (mail, doc! { "mail": mail }))).unwrap();
@@ -95,7 +97,8 @@ fn a_restore_keeps_the_postponed_erasures_of_the_restored_blocks() {
 
 #[test]
 fn a_postponed_erasure_does_not_trust_a_clock_that_has_jumped() {
-    let (disk, clock) = (SimDisk::new(), SimClock::new(0));
+    let disk = SimDisk::new();
+    let clock = SimClock::new(0);
     let db = options(&disk, &clock, 1).open("/db").unwrap();
     let invoices = db.create_collection("invoices", marked().set("retain_min_days", 900)).unwrap();
     invoices.insert(("1", doc! { "mail": ADA })).unwrap();

@@ -50,7 +50,8 @@ pub struct Audits {
 impl Audits {
     /// Reads the key that the options name, or creates it. The caller has the lock of the folder.
     pub fn open(host: &Host, options: &MonitorOptions) -> Result<Audits> {
-        let (folder, path) = (options.folder.clone(), options.folder.join(NEWEST));
+        let folder = options.folder.clone();
+        let path = options.folder.join(NEWEST);
         let stored =
             read_found(&*host.vfs, &path, usize::MAX)?.map(|bytes| serde_json::from_slice(&bytes));
         let newest = stored.transpose().map_err(|error| {
@@ -166,7 +167,9 @@ impl Audits {
 impl Monitor {
     /// Raises, reports and signs the `findings` about the new statements of a collection.
     pub(super) fn note_audit(&mut self, collection: &str, findings: &[Finding]) -> Result<()> {
-        let (mut right, mut wrong, mut unchecked) = (Vec::new(), Vec::new(), Vec::new());
+        let mut right = Vec::new();
+        let mut wrong = Vec::new();
+        let mut unchecked = Vec::new();
         for finding in findings {
             match finding {
                 Finding::Right(audited) => right.push(*audited),
@@ -174,7 +177,8 @@ impl Monitor {
                 Finding::Unchecked(seq, why) => unchecked.push((*seq, why)),
             }
         }
-        let (now_us, state) = (self.memory.now_us(), &mut self.memory.state);
+        let now_us = self.memory.now_us();
+        let state = &mut self.memory.state;
         let describe = |found: &[(u64, &String)], what: &str| {
             let (seq, why) = found.first()?;
             let more = if found.len() > 1 {
@@ -186,8 +190,8 @@ impl Monitor {
                 "the statement at seq {seq} {what}{more}, so its proven results can be incomplete: {why}"
             ))
         };
-        let (false_one, unchecked_one) =
-            (describe(&wrong, "is false"), describe(&unchecked, "was not checked"));
+        let false_one = describe(&wrong, "is false");
+        let unchecked_one = describe(&unchecked, "was not checked");
         let error = false_one.map(|detail| Error::new(Code::IntegrityViolation, detail));
         let raised = error
             .as_ref()

@@ -27,7 +27,9 @@ impl Memory {
         std::fs::create_dir_all(folder).map_err(|error| {
             Error::invalid(format!("the folder {} cannot be created: {error}", folder.display()))
         })?;
-        let (host, path, lock) = (Host::real(), folder.join(STATE), folder.join("lock"));
+        let host = Host::real();
+        let path = folder.join(STATE);
+        let lock = folder.join("lock");
         let lock =
             host.vfs.lock(&lock, "blockdb monitor\n").map_err(|error| match error.kind() {
                 std::io::ErrorKind::WouldBlock => Error::new(

@@ -45,7 +45,8 @@ mod tests {
     #[test]
     fn a_server_has_time_for_much_data_but_not_for_single_leaves() {
         let last_us = |bytes: u64| {
-            let (mut pace, mut now_us) = (Pace::new(0), 0);
+            let mut pace = Pace::new(0);
+            let mut now_us = 0;
             // It sends something every ten seconds, for an hour.
             while !pace.is_over(now_us) && now_us < 3_600_000_000 {
                 now_us += 10_000_000;

@@ -289,7 +289,8 @@ impl State {
         }
         let since_us = self.failures.get(&subject).map_or(now_us, |failure| failure.since_us);
         let text = |time_us: i64| Timestamp::from_micros(time_us).to_string();
-        let (since, raised_at) = (text(since_us), text(now_us));
+        let since = text(since_us);
+        let raised_at = text(now_us);
         let id = self.next_alarm;
         self.next_alarm += 1;
         let alarm =

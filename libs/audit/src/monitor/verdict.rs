@@ -31,7 +31,8 @@ impl Monitor {
 
     /// Ends the verdict of a round that has verified `logs` logs.
     pub(super) fn conclude_verdict(&mut self, logs: usize, is_first: bool) -> Result<()> {
-        let (mut verdict, keys) = (std::mem::take(&mut self.found), &self.options.keys);
+        let mut verdict = std::mem::take(&mut self.found);
+        let keys = &self.options.keys;
         let has_losses = self
             .settings
             .as_ref()
@@ -103,8 +104,10 @@ impl Monitor {
     /// Stores, logs and raises the result for some leaves.
     pub(super) fn note_judged(&mut self, Judged { watches, events }: Judged) -> Result<()> {
         self.memory.state.watches.extend(watches);
-        let (mut raised, is_urgent) = (Vec::new(), !events.is_empty());
-        let (mut broken, mut lawful) = (BTreeMap::new(), BTreeMap::new());
+        let mut raised = Vec::new();
+        let is_urgent = !events.is_empty();
+        let mut broken = BTreeMap::new();
+        let mut lawful = BTreeMap::new();
         for (name, event) in events {
             match event {
                 Event::Happened(text) | Event::Released(text) => {
@@ -127,7 +130,8 @@ impl Monitor {
                 }
             }
         }
-        let (now_us, delay_us) = (self.memory.now_us(), self.memory.state.delay_us);
+        let now_us = self.memory.now_us();
+        let delay_us = self.memory.state.delay_us;
         lawful.retain(|name, _| {
             delay_us > 0 && self.options.copy.is_some() && !broken.contains_key(name)
         });

@@ -53,7 +53,8 @@ enum Verifier {
 /// All supported algorithms. They verify the second part of each of `originals` in place of the first.
 pub fn supported(originals: &[Original]) -> Vec<Algorithm<'_>> {
     let of_ring = |key, algorithm: &'static dyn SignatureVerificationAlgorithm| {
-        let (signature, verifier) = (algorithm.signature_alg_id(), Verifier::Ring(algorithm));
+        let signature = algorithm.signature_alg_id();
+        let verifier = Verifier::Ring(algorithm);
         Algorithm { key, signature, verifier, originals }
     };
     let mut all: Vec<_> =

@@ -42,7 +42,8 @@ pub struct Message<'a> {
 
 /// The members of a sequence or a set.
 pub fn members(outer: AnyRef<'_>) -> Result<Vec<AnyRef<'_>>> {
-    let (mut reader, mut all) = (SliceReader::new(outer.value()).map_err(malformed)?, Vec::new());
+    let mut reader = SliceReader::new(outer.value()).map_err(malformed)?;
+    let mut all = Vec::new();
     while !reader.is_finished() {
         all.push(reader.decode().map_err(malformed)?);
     }

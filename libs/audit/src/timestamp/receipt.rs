@@ -85,7 +85,8 @@ impl Authority {
             earlier.check_contains(&shown, proof.index)?;
             self.open(&earlier.token, earlier.text.as_bytes()).map(Some)
         };
-        let (mut times, mut refusal) = (Vec::new(), None);
+        let mut times = Vec::new();
+        let mut refusal = None;
         for line in note.signatures() {
             match time_of(line) {
                 Ok(opened) => times.extend(opened.map(|opened| (opened.time, opened.signer))),

@@ -60,13 +60,15 @@ impl Store {
     /// Opens the folder `dir`, and creates it if it is missing. A new witness is called `name`. Errors: `locked` if it
     /// runs already.
     pub fn open(host: &Host, dir: &Path, name: Option<&str>) -> Result<Store> {
-        let (vfs, logs) = (&*host.vfs, dir.join("logs"));
+        let vfs = &*host.vfs;
+        let logs = dir.join("logs");
         let lock = lock(vfs, dir)?;
         create_folder(vfs, &logs)?;
         let key = key::open(host, dir, name)?;
         vfs.sync_dir(dir).map_err(|error| Error::storage("sync folder", dir, error))?;
         let known = list_found(vfs, &logs)?;
-        let (mut count, names) = (0, Names::default());
+        let mut count = 0;
+        let names = Names::default();
         for entry in known.iter().filter(|entry| entry.name.len() == HASH_CHARS) {
             count += 1;
             let path = logs.join(&entry.name);
@@ -100,7 +102,8 @@ impl Store {
     /// signed notes as evidence. An error means that the state cannot be read or stored; then nothing is signed.
     pub fn cosign(&self, submission: &Submission, logs: &Logs) -> Result<Result<String, Refusal>> {
         let origin = &submission.checkpoint.origin;
-        let (log, path) = (LogName::of(origin), self.logs.join(file_name(origin)));
+        let log = LogName::of(origin);
+        let path = self.logs.join(file_name(origin));
         let turn = digest(&SHA256, log.name.as_bytes()).as_ref()[0];
         let _turn = self.turns[usize::from(turn) % TURNS].lock();
         let held = self.held(&path)?;
@@ -184,7 +187,8 @@ impl Store {
     ) -> Result<(), Refusal> {
         let checked = submission.check(last.map(|last| &last.checkpoint));
         let (Err(refusal), Some(last)) = (&checked, last) else { return checked };
-        let (held, next) = (&last.checkpoint, &submission.checkpoint);
+        let held = &last.checkpoint;
+        let next = &submission.checkpoint;
         // Two roots for one size are a fork, whatever else the request contains.
         let is_fork = next.size == held.size && next.root != held.root;
         let is_contradiction = matches!(refusal, Refusal::Inconsistent(_) | Refusal::Shrunk(_))
@@ -200,7 +204,8 @@ impl Store {
             let file = if is_fork { path.with_extension("fork") } else { path.to_owned() };
             self.accuse(&file, last, submission, "the log does not continue its last checkpoint");
         } else if is_smaller {
-            let (origin, note) = (&next.origin, submission.note.to_string());
+            let origin = &next.origin;
+            let note = submission.note.to_string();
             tracing::warn!(
                 origin,
                 cosigned = held.size,
@@ -214,7 +219,8 @@ impl Store {
 
     /// Keeps both notes next to `file`, and logs the refusal.
     fn accuse(&self, file: &Path, held: &Held, submission: &Submission, why: &str) {
-        let (origin, shown) = (&submission.checkpoint.origin, submission.note.to_string());
+        let origin = &submission.checkpoint.origin;
+        let shown = submission.note.to_string();
         match keep_evidence(self.host.vfs.clone(), file, &held.note, &shown) {
             Ok(evidence) => {
                 tracing::error!(origin, evidence = %evidence.display(), "refused: {why}")

@@ -112,7 +112,8 @@ impl Tsa {
         options: &str,
         change: impl FnOnce(&mut Vec<u8>),
     ) -> Vec<u8> {
-        let (folder, info) = (self.0.path(), self.0.path().join("info"));
+        let folder = self.0.path();
+        let info = self.0.path().join("info");
         std::fs::write(folder.join("answer"), answer).unwrap();
         openssl(folder, "ts -reply -in answer -token_out -out token");
         openssl(folder, "cms -verify -noverify -binary -inform DER -in token -out info");

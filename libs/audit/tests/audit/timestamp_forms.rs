@@ -42,7 +42,8 @@ fn check(tsa: &Tsa, mut token: Vec<u8>) {
 
 /// Changes the members of the value at `path`.
 fn edit(outer: &Any, path: &[usize], change: &mut dyn FnMut(&mut Vec<Any>)) -> Any {
-    let (mut reader, mut members) = (SliceReader::new(outer.value()).unwrap(), Vec::<Any>::new());
+    let mut reader = SliceReader::new(outer.value()).unwrap();
+    let mut members = Vec::<Any>::new();
     while !reader.is_finished() {
         members.push(reader.decode().unwrap());
     }
@@ -157,9 +158,7 @@ fn a_token_counts_only_with_a_status_that_grants_it_and_a_refusal_is_a_sentence(
     openssl(tsa.0.path(), "ts -query -data ca.pem -sha512 -out other");
     let refusal = tsa.answer(&std::fs::read(tsa.0.path().join("other")).unwrap());
     let error = request().read(&refusal, &tsa.certificate()).unwrap_err();
-    let (begin, end) = (
-        "the authority refuses the request with the status 2: \"",
-        "it does not accept the algorithm",
-    );
+    let begin = "the authority refuses the request with the status 2: \"";
+    let end = "it does not accept the algorithm";
     assert!(error.detail().starts_with(begin) && error.detail().ends_with(end), "{error}");
 }

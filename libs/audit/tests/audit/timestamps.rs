@@ -54,9 +54,11 @@ fn a_time_stamp_of_a_certificate_for_other_purposes_is_refused() {
 
 #[test]
 fn a_wrong_expired_or_foreign_time_stamp_is_refused_with_its_cause() {
-    let (tsa, foreign) = (Tsa::sound(), Tsa::sound());
+    let tsa = Tsa::sound();
+    let foreign = Tsa::sound();
     let expired = Tsa::new("20200101000000Z", "20210101000000Z");
-    let (asked, other) = (request("text\n"), Request::new("text\n", [8; 8]).unwrap());
+    let asked = request("text\n");
+    let other = Request::new("text\n", [8; 8]).unwrap();
     let body = asked.encode().unwrap();
     let answer = tsa.answer(&body);
     let token = asked.read(&answer, &tsa.certificate()).unwrap();

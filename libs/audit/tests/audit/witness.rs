@@ -40,7 +40,8 @@ fn copy_folder(from: &Path, to: &Path) {
 
 #[test]
 fn other_languages_get_the_cosignatures_or_an_error_if_too_few_have_signed() {
-    let (dir, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let runtime = Runtime::new().unwrap();
     let db = Db::open(":memory:").unwrap();
     let events = db.create_collection("events", Default::default()).unwrap();
     let keys = db.verifier_key().unwrap();
@@ -63,8 +64,10 @@ fn other_languages_get_the_cosignatures_or_an_error_if_too_few_have_signed() {
 
 #[test]
 fn a_second_history_of_a_log_is_refused_and_both_notes_are_kept() {
-    let (dir, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
-    let (path, other) = (dir.path().join("data"), dir.path().join("copy"));
+    let dir = tempfile::tempdir().unwrap();
+    let runtime = Runtime::new().unwrap();
+    let path = dir.path().join("data");
+    let other = dir.path().join("copy");
     let db = Db::open(&path).unwrap();
     db.create_collection("events", Default::default()).unwrap();
     let keys = db.verifier_key().unwrap();

@@ -59,7 +59,8 @@ impl Supplier {
     /// A revision of its record.
     pub fn revision(self, at_us: i64, user: &str, iban: &str, terms_days: i64) -> Entry {
         let number = self.0 as usize;
-        let (family, trade) = (FAMILIES[number % FAMILIES.len()], TRADES[number / FAMILIES.len()]);
+        let family = FAMILIES[number % FAMILIES.len()];
+        let trade = TRADES[number / FAMILIES.len()];
         let document = doc! {
             "name": format!("{family} {trade}"),
             "iban": iban,

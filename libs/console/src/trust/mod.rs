@@ -129,10 +129,11 @@ struct Known {
 
 /// Returns the facts about the collection `name`. Closes no block.
 pub fn of(database: &Database, name: &str, jobs: Jobs, verified: &Verifications) -> Result<Trust> {
-    let (signed, cosigned) =
-        (database.prover().last_checkpoint(name)?, database.prover().last_cosigned(name)?);
+    let signed = database.prover().last_checkpoint(name)?;
+    let cosigned = database.prover().last_cosigned(name)?;
     let hosted = Hosted(database);
-    let (view, status) = (hosted.collection(name)?, hosted.status());
+    let view = hosted.collection(name)?;
+    let status = hosted.status();
     let mut damages = hosted.damages().into_iter();
     let damage = damages.find(|it| !it.is_repaired && it.file.starts_with(view.dir()));
     let known = Known {

@@ -232,9 +232,11 @@ mod tests {
         };
         assert_eq!(states(&known), [Complete; 5]);
         assert!(facts(&known).iter().all(|it| it.command.is_none() && it.setting.is_none()));
-        (known.size, known.changed_us) = (4, 6);
+        known.size = 4;
+        known.changed_us = 6;
         assert_eq!(states(&known), [Partial; 5]);
-        (known.jobs, known.damage) = (jobs(Some("no route".to_owned())), Some("a bit".to_owned()));
+        known.jobs = jobs(Some("no route".to_owned()));
+        known.damage = Some("a bit".to_owned());
         assert_eq!(states(&known), [Partial, Failed, Failed, Failed, Failed]);
         assert!(facts(&known).iter().all(|fact| fact.at.is_some()));
     }

@@ -20,7 +20,8 @@ pub fn assess(
     log: CheckOptions<'_>,
     asked: Option<AnswerOptions<'_>>,
 ) -> Result<(Findings<Verdict>, Assessment)> {
-    let (keys, answer) = (reader.keys.without_requirements(), file.answer.as_deref());
+    let keys = reader.keys.without_requirements();
+    let answer = file.answer.as_deref();
     let check_one =
         |receipt: &[u8], options: CheckOptions<'_>| proof::check(receipt, &keys, options);
     let mut findings = examine(&file.receipts, answer, &keys, log.of_record(), check_one)?;

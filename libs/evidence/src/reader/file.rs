@@ -83,7 +83,8 @@ impl EvidenceFile {
     /// several; `unsupported` for a newer format; `too_large`.
     pub fn read(bytes: &[u8]) -> Result<Self> {
         if bytes.len() > FILE_BYTES_MAX {
-            let (found, max) = (bytes.len() as u64, FILE_BYTES_MAX as u64);
+            let found = bytes.len() as u64;
+            let max = FILE_BYTES_MAX as u64;
             return Err(Error::too_large("the size of the file in bytes", found, max));
         }
         let html = decode(bytes).map_err(|error| changed(&format!("it is {}", error.detail())))?;
@@ -156,7 +157,8 @@ fn parse_block(block: &str, period: Option<Vec<u8>>, page_hash: String) -> Resul
         0 if answer.is_none() => return Err(changed("it contains no record")),
         0..=RECORDS_MAX => {}
         count => {
-            let (found, max) = (count as u64, RECORDS_MAX as u64);
+            let found = count as u64;
+            let max = RECORDS_MAX as u64;
             return Err(Error::too_large("the number of records in the file", found, max));
         }
     }

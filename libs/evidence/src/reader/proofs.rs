@@ -45,7 +45,8 @@ pub fn examine<T>(
     }
     let at = |place: usize| {
         move |error: Error| {
-            let (number, count) = (place + 1, receipts.len());
+            let number = place + 1;
+            let count = receipts.len();
             error.within(format!("record {number} of {count}"))
         }
     };
@@ -61,7 +62,9 @@ pub fn examine<T>(
     let last = last.ok_or_else(|| violation("there is no record".to_owned()))?;
     let anchor = VerifiedCheckpoint::verify(&last.checkpoint, keys)?;
 
-    let (mut records, mut seen, mut lack) = (Vec::new(), BTreeSet::new(), None);
+    let mut records = Vec::new();
+    let mut seen = BTreeSet::new();
+    let mut lack = None;
     let mut known = anchor.clone();
     for (place, (bytes, (proof, link))) in receipts.iter().zip(&proofs).enumerate() {
         if known.note() != proof.checkpoint {

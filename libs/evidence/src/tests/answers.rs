@@ -86,7 +86,8 @@ fn the_last_record_is_not_an_earlier_position() {
 
 #[test]
 fn without_an_answer_the_file_has_the_first_format_and_the_reason_is_returned() {
-    let (plain, shop) = (Shop::new(), Shop::provable());
+    let plain = Shop::new();
+    let shop = Shop::provable();
     for (shop, selection, reason) in [
         (&plain, large(), "provable=true"),
         (&shop, of(doc! { "other": null }), "no provable index"),

@@ -44,7 +44,8 @@ pub fn to_protobuf(signal: Signal, body: &[u8]) -> Result<Converted> {
     };
     // One byte that is not UTF-8 must not cost the whole request.
     let text = blockdb::hosting::text::decode(body).unwrap_or_else(|_| escape_invalid(body).into());
-    let (mut out, mut parser) = (Converted::default(), serde_json::Deserializer::from_str(&text));
+    let mut out = Converted::default();
+    let mut parser = serde_json::Deserializer::from_str(&text);
     let parsed = parser.deserialize_map(Object { out: &mut out, message, depth: 0 });
     check_records(out.records)?;
     parsed.and_then(|()| parser.end()).map_err(|error| {
@@ -98,8 +99,8 @@ impl<'de> Visitor<'de> for Object<'_> {
                 put_bytes(&mut self.out.message, STRING_VALUE, json.as_bytes());
                 continue;
             }
-            let (object, is_list) =
-                (Object { out: self.out, message, depth }, matches!(kind, Kind::List(_)));
+            let object = Object { out: self.out, message, depth };
+            let is_list = matches!(kind, Kind::List(_));
             map.next_value_seed(Nested { object, number, is_list })?;
         }
         Ok(())
@@ -120,7 +121,8 @@ impl Object<'_> {
         let Some(&(_, attributes, _)) = self.message.field("attributes") else {
             return Err(format!("invalid {name} {json}"));
         };
-        let (mut value, mut pair) = (Vec::new(), Vec::new());
+        let mut value = Vec::new();
+        let mut pair = Vec::new();
         put_bytes(&mut value, STRING_VALUE, &content_of(json));
         put_bytes(&mut pair, 1, format!("{INVALID}{name}").as_bytes());
         put_bytes(&mut pair, 2, &value);

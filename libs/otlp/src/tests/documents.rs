@@ -210,8 +210,8 @@ fn the_deep_part_of_a_value_is_stored_as_it_was_sent() {
     assert_eq!(found.get(&path).unwrap(), Some(Value::Binary(rest.encode_to_vec())));
 
     // The attribute of an event is the deepest position in a request.
-    let (open, close) =
-        (r#"{"kvlistValue":{"values":[{"key":"k","value":"#.repeat(10_000), "}]}}".repeat(10_000));
+    let open = r#"{"kvlistValue":{"values":[{"key":"k","value":"#.repeat(10_000);
+    let close = "}]}}".repeat(10_000);
     let span = format!(
         r#"{{"events": [{{"attributes": [{{"key": "body", "value": {open}{{"stringValue":"end"}}{close}}}]}}]}}"#
     );

@@ -80,7 +80,8 @@ fn a_key_confirms_no_guess_without_the_secret_and_a_request_from_before_an_upgra
         send_logs(&db, &request);
         db.collection("logs").scan(..).first().unwrap().unwrap().key
     };
-    let (one, other) = (key_in_new_database(), key_in_new_database());
+    let one = key_in_new_database();
+    let other = key_in_new_database();
     assert!(one != other && one != plain, "{one}");
 
     let (db, _dir) = open();

@@ -15,7 +15,8 @@ use crate::schema::{ExportResponse, severity_number, span_kind, status_code};
 
 #[test]
 fn a_response_with_every_field_set_has_the_bytes_of_the_generated_types() {
-    let (rejected, message) = (1 << 40, "too large");
+    let rejected = 1 << 40;
+    let message = "too large";
     let logs = ExportLogsServiceResponse {
         partial_success: Some(ExportLogsPartialSuccess {
             rejected_log_records: rejected,

@@ -61,7 +61,8 @@ fn negotiate(
     address: &Address,
     used_tls: &mut bool,
 ) -> Result<Socket> {
-    let (mut request, mut answer) = (BytesMut::new(), [0]);
+    let mut request = BytesMut::new();
+    let mut answer = [0];
     frontend::ssl_request(&mut request);
     stream.write_all(&request).and_then(|()| stream.read_exact(&mut answer)).map_err(lost)?;
     match answer[0] {

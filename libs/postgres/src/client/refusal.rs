@@ -43,7 +43,8 @@ impl Refusal {
             state if matches!(state.get(..2), Some("08" | "40" | "53" | "57")) => Code::Unavailable,
             _ => Code::InvalidArgument,
         };
-        let (text, state) = (self.sentences.join(". "), &self.sqlstate);
+        let text = self.sentences.join(". ");
+        let state = &self.sqlstate;
         Error::new(code, format!("PostgreSQL reports: {text} (SQLSTATE {state})"))
     }
 }

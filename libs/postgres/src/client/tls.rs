@@ -186,8 +186,8 @@ impl ServerCertVerifier for Verifier {
         if let [_, between @ .., root] = &chain[..]
             && chain[1..].iter().any(|it| it.constrains_names)
         {
-            let (parsed, mut store) =
-                (ParsedCertificate::try_from(encoded)?, RootCertStore::empty());
+            let parsed = ParsedCertificate::try_from(encoded)?;
+            let mut store = RootCertStore::empty();
             store.add(root.encoded.into())?;
             let between: Vec<CertificateDer> = between.iter().map(|it| it.encoded.into()).collect();
             let all = self.algorithms.all;

@@ -34,7 +34,8 @@ impl Backlog {
         until: Lsn,
         progress: &Progress,
     ) -> Result<Option<Backlog>> {
-        let (source, mut backlog) = (&journal.source, Backlog::default());
+        let source = &journal.source;
+        let mut backlog = Backlog::default();
         let has_slot = Slot::read(sql, name)?.is_some_and(|slot| slot.is_suitable && !slot.is_lost);
         let publication = Publication::read(sql, name)?.map(|publication| publication.oid);
         let is_intact = has_slot
@@ -49,7 +50,9 @@ impl Backlog {
             "SELECT encode(data, 'hex') FROM pg_logical_slot_peek_binary_changes({name}, '{until}', {MESSAGES_MAX}, \
              'proto_version', '1', 'publication_names', quote_ident({name}))"
         );
-        let (mut messages, mut is_pending, mut positions) = (0, false, HashMap::new());
+        let mut messages = 0;
+        let mut is_pending = false;
+        let mut positions = HashMap::new();
         let charset = sql.charset();
         let read = sql.query_each(&query, |row| {
             messages += 1;

@@ -94,7 +94,8 @@ pub fn compare(
     let settings = &Journal::narrow(db, settings, false)?;
     let mut sql = connect(&settings.address, Mode::Sql)?;
     let deadline_us = progress.now_us() + PATIENCE_US;
-    let (server, stop) = (&Server::read(&mut sql)?, &AtomicBool::new(false));
+    let server = &Server::read(&mut sql)?;
+    let stop = &AtomicBool::new(false);
     let supervisor = Supervisor { address: &settings.address, server, progress, stop };
     refuse(&server.problems(1))?;
     supervisor.giving_way(supervisor.connect(Mode::Sql)?, u32::MAX, |reading| {
@@ -191,15 +192,18 @@ impl Moment {
         reading: &mut Connection,
     ) -> Result<Option<Moment>> {
         let Supervisor { server, progress, .. } = supervisor;
-        let (db, name) = (db.refreshed()?, settings.slot());
+        let db = db.refreshed()?;
+        let name = settings.slot();
         let journal = Journal::load(&db, settings.journal())?;
-        let (source, mut tables) = (&journal.source, Vec::new());
+        let source = &journal.source;
+        let mut tables = Vec::new();
         for followed in chosen(source, settings)? {
             tables.push((followed.clone(), db.collection(&followed.collection).describe()?.size));
         }
         let names: Vec<TableName> =
             tables.iter().map(|(followed, _)| followed.table.name.clone()).collect();
-        let (mut found, mut missing) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut missing = Vec::new();
         for (name, described) in names.iter().zip(catalog::by_names(sql, server, &names)?) {
             match described {
                 Some(described) => {
@@ -260,7 +264,9 @@ impl Moment {
 
         let asked_us: i64 = evaluate(sql, NOW_US)?;
         server::request_look(sql)?;
-        let (mut position, mut moved_us, begun_us) = (None, 0, progress.now_us());
+        let mut position = None;
+        let mut moved_us = 0;
+        let begun_us = progress.now_us();
         loop {
             // The journal is read after the lock, so that a follower that has ended cannot move it any more.
             let is_running = server::is_locked(sql, &name)?;
@@ -434,8 +440,8 @@ impl Past<'_> {
                 (DifferenceKind::Changed, columns)
             }
         };
-        let (collection, revision) =
-            (self.collection.name().to_owned(), record.map(|record| record.revision));
+        let collection = self.collection.name().to_owned();
+        let revision = record.map(|record| record.revision);
         Ok(Some(Difference { collection, key, kind, columns, revision }))
     }
 
@@ -445,13 +451,17 @@ impl Past<'_> {
         if self.has(&newest)? {
             return Ok(Some(newest));
         }
-        let (mut found, mut low, mut high, mut step) = (None, 0, newest.revision, 1);
+        let mut found = None;
+        let mut low = 0;
+        let mut high = newest.revision;
+        let mut step = 1;
         while high - low > 1 {
             let probe = high - step.min((high - low) / 2);
             let record = self.collection.get_revision(&newest.key, probe)?;
             let record = record.ok_or_else(|| Error::new(Code::Erased, "a revision is erased"))?;
             if self.has(&record)? {
-                (found, low) = (Some(record), probe);
+                found = Some(record);
+                low = probe;
             } else {
                 (high, step) = (probe, step * 2);
             }

@@ -150,7 +150,8 @@ impl Copier<'_> {
     }
 
     fn postpone(&mut self, reason: &str, pause_us: u64) {
-        let (task, progress) = (&mut self.tasks[0], self.follower.progress);
+        let task = &mut self.tasks[0];
+        let progress = self.follower.progress;
         task.due_us = progress.now_us() + pause_us;
         if task.due_us - task.moved_us > PATIENCE_US && !self.link.has_ended() {
             let name = task.followed.table.name.to_string();
@@ -180,8 +181,10 @@ impl Copier<'_> {
 
     /// Reads the next range. Returns `None` if a migration is in the way.
     fn read(&mut self, sql: &mut Connection, types: &Types) -> Result<Option<Range>> {
-        let (task, progress) = (&mut self.tasks[0], self.follower.progress);
-        let (followed, described) = (task.followed, self.catalog.of(task.followed));
+        let task = &mut self.tasks[0];
+        let progress = self.follower.progress;
+        let followed = task.followed;
+        let described = self.catalog.of(task.followed);
         let table = &followed.table;
         refuse(&described.denials)?;
         refuse(read_problem(followed, described, &self.catalog.server).as_slice())?;
@@ -193,8 +196,9 @@ impl Copier<'_> {
             "CLOSE ALL; {} DECLARE found NO SCROLL CURSOR WITH HOLD FOR {query}; COMMIT; FETCH ALL found",
             described.lock()
         );
-        let (mut rows, mut bytes, begun_us) =
-            (Vec::<Vec<Option<Vec<u8>>>>::new(), 0, progress.now_us());
+        let mut rows = Vec::<Vec<Option<Vec<u8>>>>::new();
+        let mut bytes = 0;
+        let begun_us = progress.now_us();
         let read = sql.query_each(&query, |row| {
             if bytes < RANGE_BYTES {
                 bytes += row
@@ -278,6 +282,8 @@ fn range_query(
             })
         },
     );
-    let (names, rows, key) = (names.join(", "), table.rows_sql(), key.join(", "));
+    let names = names.join(", ");
+    let rows = table.rows_sql();
+    let key = key.join(", ");
     format!("SELECT {names} FROM {rows} WHERE {condition} ORDER BY {key} LIMIT {limit}")
 }

@@ -141,7 +141,8 @@ impl Copies {
         }
         let needs_seen = copy.sweeps || !followed.stale_columns.is_empty();
         if copy.repeats || (needs_seen && !run.is_whole) {
-            (run.is_whole, run.cursor.rows) = (true, 0);
+            run.is_whole = true;
+            run.cursor.rows = 0;
             journal.store(Vec::new(), journal.position, Some((range.table, &run.cursor)))?;
             journal.amend(range.table, |it| {
                 it.copy = Some(TableCopy { repeats: false, ..copy });
@@ -170,7 +171,8 @@ impl Copies {
         // After a failure the sweep is gone, and the table is read again.
         let Some((mut records, mut change)) = run.sweep.take() else { return Ok(()) };
         change.insert("time", run.time);
-        let (mut revisions, mut examined) = (Vec::new(), 0);
+        let mut revisions = Vec::new();
+        let mut examined = 0;
         // The stream can change records between two steps, so a step does not use what an earlier one has read.
         records.forget();
         while examined < SWEEP_RECORDS
@@ -236,7 +238,8 @@ impl Run {
                     (!has_returned && !was_erased()?).then(|| row.clone())
                 }
                 Some(record) => {
-                    let (new, stored) = (row.try_to_object()?, record.document.try_to_object()?);
+                    let new = row.try_to_object()?;
+                    let stored = record.document.try_to_object()?;
                     let differs = differing(&new, &stored).next().is_some()
                         || columns(&stored)
                             .any(|name| !new.contains(name) && columns(&new).all(|it| it != name));
@@ -282,7 +285,9 @@ impl Run {
             // The changes that it has found can be of any earlier time.
             let gap = Event::gap(followed, &reason, None);
             let gap = (followed.is_audited && revisions > 0).then_some(gap);
-            (followed.rows, followed.copy, followed.is_audited) = (Rows::Current, None, false);
+            followed.rows = Rows::Current;
+            followed.copy = None;
+            followed.is_audited = false;
             followed.stale_columns.clear();
             followed.filled_columns.clear();
             followed.has_other_rows = false;
@@ -309,7 +314,9 @@ fn completed(newest: &Document, row: &Document, change: &Object) -> Result<Optio
     if lacking.is_empty() {
         return Ok(None);
     }
-    let (mut row, mut fields, mut change) = (row.try_to_object()?, Object::new(), change.clone());
+    let mut row = row.try_to_object()?;
+    let mut fields = Object::new();
+    let mut change = change.clone();
     for name in columns(&row).map(str::to_owned).collect::<Vec<_>>() {
         if lacking.contains(&name) || !carry(&mut stored, &name, &mut fields, &mut change) {
             carry(&mut row, &name, &mut fields, &mut change);

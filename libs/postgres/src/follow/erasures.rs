@@ -28,7 +28,8 @@ impl Erasures {
                         self.times.insert(change.key, change.timestamp);
                     }
                 }
-                (self.last_seq, self.is_recorded) = (erasure.seq, false);
+                self.last_seq = erasure.seq;
+                self.is_recorded = false;
             }
         }
         self.is_fresh = true;

@@ -73,7 +73,8 @@ pub fn follow(db: &Db, settings: &Settings, progress: &Progress, stop: &AtomicBo
 impl<'a> Follower<'a> {
     fn run(self) -> Result<()> {
         let mut resync = if self.settings.resync { Resync::Wanted } else { Resync::No };
-        let (mut delay_ms, mut copies) = (PAUSE_MS_MIN, Copies::default());
+        let mut delay_ms = PAUSE_MS_MIN;
+        let mut copies = Copies::default();
         loop {
             let error = match self.session(&mut resync, &mut copies) {
                 Err(error) if !self.is_stopped() => error,
@@ -99,11 +100,13 @@ impl<'a> Follower<'a> {
         let mut sql = connect(&settings.address, Mode::Sql)?;
         self.check_obstacle(&mut sql)?;
         standby::wait(follower, &mut sql, resync)?;
-        let (mut notes, mut is_first) = (Vec::new(), true);
+        let mut notes = Vec::new();
+        let mut is_first = true;
         while !self.is_stopped() {
             self.check_obstacle(&mut sql)?;
             let mut prepared = prepare(follower, &mut sql, *resync != Resync::No, is_first)?;
-            (*resync, is_first) = (Resync::No, false);
+            *resync = Resync::No;
+            is_first = false;
             prepared
                 .notes
                 .iter()

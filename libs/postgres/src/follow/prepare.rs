@@ -126,7 +126,8 @@ pub(super) fn prepare<'a>(
     }
     let marks = Marks::read(db, &journal.source.heads())?;
     for Wanted { described, followed, .. } in &selection.wanted {
-        let (mut followed, table) = (followed.clone(), &described.table);
+        let mut followed = followed.clone();
+        let table = &described.table;
         target::prepare(db, &mut followed)?;
         followed.date_exclusions(table, end);
         let earlier = journal.source.tables.iter().rfind(|it| it.collection == followed.collection);
@@ -195,7 +196,9 @@ fn survey(
     sql: &mut Connection,
     mut known: Option<&mut Journal<'_>>,
 ) -> Result<Survey> {
-    let (server, name, listing) = (Server::read(sql)?, settings.slot(), settings.listing()?);
+    let server = Server::read(sql)?;
+    let name = settings.slot();
+    let listing = settings.listing()?;
     if server.timeline == 0 {
         refuse(&server.problems(0))?;
     }
@@ -227,7 +230,8 @@ fn survey(
     known.iter().try_for_each(|it| twins::protect(it, &server, &found, &mut selection))?;
 
     // Only tables without problems are in this advice, because it would make writes to the others fail.
-    let (publication, role) = (publication.as_ref(), &server.role);
+    let publication = publication.as_ref();
+    let role = &server.role;
     let advice = |statements: &str| {
         format!(
             "the role {role} may not publish the tables; as an administrator, run `{statements}`"
@@ -323,7 +327,8 @@ fn publish(
     selection: &mut Selection,
     notes: &mut Vec<String>,
 ) -> Result<Publication> {
-    let (name, found) = (&replication.name, replication.publication.as_ref());
+    let name = &replication.name;
+    let found = replication.publication.as_ref();
     if let Some(statement) = publication::creation(found, name, sql.server_version()) {
         publication::alter(sql, &statement)?;
     }
@@ -403,7 +408,8 @@ impl Log {
         described: &Described,
         all: &[Wanted],
     ) {
-        let (name, collection) = (&followed.table.name, &followed.collection);
+        let name = &followed.table.name;
+        let collection = &followed.collection;
         if earlier.is_none_or(|earlier| earlier.excluded_names != followed.excluded_names) {
             let kind = if earlier.is_none() { "table_added" } else { "columns_excluded" };
             let excluded = texts(followed.excluded_names.clone());

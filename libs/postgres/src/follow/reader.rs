@@ -114,7 +114,8 @@ impl<'a> Reader<'a> {
 
     fn read(&mut self) -> Result<()> {
         let progress = self.follower.progress;
-        let (mut heard_us, mut passed_us) = (progress.now_us(), 0);
+        let mut heard_us = progress.now_us();
+        let mut passed_us = 0;
         while !self.link.has_ended() && Some(self.received) != self.until {
             let now_us = progress.now_us();
             if now_us - self.reported_us >= REPORT_INTERVAL_US {
@@ -285,7 +286,8 @@ impl<'a> Reader<'a> {
 
     /// PostgreSQL describes a table again after each change of it, also after one that only rewrites its rows.
     fn target(&mut self, index: usize, relation: &Relation) -> Result<Result<Target>> {
-        let (followed, address) = (&self.source.tables[index], &self.follower.settings.address);
+        let followed = &self.source.tables[index];
+        let address = &self.follower.settings.address;
         let is_known = followed.matches(relation);
         let (sql, types) = match self.lookup.take().filter(|_| is_known) {
             Some(lookup) => self.lookup.insert(lookup),

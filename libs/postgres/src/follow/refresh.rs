@@ -40,7 +40,8 @@ pub(super) fn refresh(
     };
 
     let Prepared { catalog, journal, .. } = prepared;
-    let (mut source, mut events) = (journal.source.clone(), Vec::new());
+    let mut source = journal.source.clone();
+    let mut events = Vec::new();
     for followed in source.tables.iter_mut().filter(|it| it.membership.is_some()) {
         let table = &catalog.of(followed).table;
         let since = since.filter(|_| followed.drift(table) == Drift::Rows);

@@ -67,7 +67,8 @@ impl Selection {
         selection.skip(listing, known, has_same_oids, found);
         let listed = selection.listed(listing, known, server, found);
         for (described, head) in listed.iter().zip(heads(known, has_same_oids, found, &listed)) {
-            let (table, name) = (&described.table, &described.table.name);
+            let table = &described.table;
+            let name = &described.table.name;
             // Another table has taken its name and its collection.
             if head.is_none() && !listing.has(name) {
                 continue;
@@ -299,7 +300,9 @@ impl Selection {
 
 /// Why the rows cannot be stored in the collection of `followed`.
 fn storage_problems(followed: &Followed, table: &Table) -> Vec<String> {
-    let (name, collection, mut problems) = (&table.name, &followed.collection, Vec::new());
+    let name = &table.name;
+    let collection = &followed.collection;
+    let mut problems = Vec::new();
     let is_key = |it: &&Column| table.key.contains(&it.name);
     let is_stored = |number| followed.stored(table).any(|it| it.number == number);
     if let Some(column) = table.sent().filter(is_key).find(|it| !is_stored(it.number)) {
@@ -404,7 +407,9 @@ pub(super) fn read_problem(
     described: &Described,
     server: &Server,
 ) -> Option<String> {
-    let (name, sql, role) = (&described.table.name, described.table.name.sql(), &server.role);
+    let name = &described.table.name;
+    let sql = described.table.name.sql();
+    let role = &server.role;
     let mut stored = followed.stored(&described.table);
     stored.any(|column| described.unreadable.contains(&column.name)).then(|| {
         format!("the role {role} may not read {name}; run `GRANT SELECT ON {sql} TO {role};`")

@@ -81,8 +81,9 @@ pub(super) fn stream(
     copies: &mut Copies,
     until: Option<Lsn>,
 ) -> Result<()> {
-    let (name, position, source) =
-        (follower.settings.slot(), journal.position, journal.source.clone());
+    let name = follower.settings.slot();
+    let position = journal.position;
+    let source = journal.source.clone();
     let start = position.lsn.expect("a slot was created before the stream");
     let connection = start_replication(follower, &catalog.server, sql, start)?;
     // PostgreSQL silently starts at the slot's position if that is later. From now on, no other session can move it.
@@ -90,7 +91,9 @@ pub(super) fn stream(
         return Err(passing(format!("the slot {name} has moved")));
     }
     copies.resume(journal)?;
-    let (mut tasks, mut rows, catalog) = (VecDeque::new(), (0, 0), &*catalog);
+    let mut tasks = VecDeque::new();
+    let mut rows = (0, 0);
+    let catalog = &*catalog;
     for (index, followed) in source.tables.iter().enumerate().filter(|_| until.is_none()) {
         if let Some(run) = copies.of(followed).filter(|run| !run.is_sweeping()) {
             rows = (rows.0 + run.cursor.rows, rows.1 + catalog.of(followed).rows_estimated);
@@ -186,8 +189,10 @@ fn watch(
     catalog: &Catalog,
     known: Option<&Source>,
 ) -> Result<()> {
-    let (progress, name) = (follower.progress, follower.settings.slot());
-    let (mut measure_us, mut catalog_us) = (0, progress.now_us() + CATALOG_INTERVAL_US);
+    let progress = follower.progress;
+    let name = follower.settings.slot();
+    let mut measure_us = 0;
+    let mut catalog_us = progress.now_us() + CATALOG_INTERVAL_US;
     let republish_us = catalog.is_unfinished.then(|| progress.now_us() + REPUBLISH_US);
     let mut is_last = false;
     while !link.has_ended() && !is_last {

@@ -98,8 +98,8 @@ impl Transaction {
     pub fn begin(transaction: u32, lsn: Lsn, time_us: i64, partial: Option<Partial>) -> Self {
         let stored =
             partial.filter(|partial| partial.lsn == lsn).map_or(0, |partial| partial.changes);
-        let (seen, time) =
-            (Partial { transaction, lsn, changes: 0 }, Timestamp::from_micros(time_us));
+        let seen = Partial { transaction, lsn, changes: 0 };
+        let time = Timestamp::from_micros(time_us);
         let mut begun = Transaction { seen, stored, time, change: Object::new(), is_urgent: false };
         begun.describe(Object::new());
         begun

@@ -487,7 +487,8 @@ impl<'a, 'j> Writer<'a, 'j> {
     fn commit_whole(&mut self) -> Result<()> {
         let partial = self.journal.position.partial.filter(|partial| partial.lsn >= self.reached);
         self.commit(self.whole.rows, partial)?;
-        (self.whole, self.is_urgent) = (Size::default(), false);
+        self.whole = Size::default();
+        self.is_urgent = false;
         self.follower.progress.reach(self.reached, self.oldest_us.take());
         Ok(())
     }
@@ -514,7 +515,8 @@ impl<'a, 'j> Writer<'a, 'j> {
         if count > 0 || self.is_urgent {
             self.active_us = self.follower.progress.now_us();
         }
-        (self.newest, self.indexed) = (HashMap::new(), 0);
+        self.newest = HashMap::new();
+        self.indexed = 0;
         self.journal.store(self.pending.drain(..count).collect(), position, None)?;
         self.link.stored.store(self.reached.0, Ordering::Release);
         self.committed_us = self.follower.progress.now_us();

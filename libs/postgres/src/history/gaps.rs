@@ -30,7 +30,8 @@ impl Replication {
         server: &Server,
         name: String,
     ) -> Result<Replication> {
-        let (slot, publication) = (Slot::read(sql, &name)?, Publication::read(sql, &name)?);
+        let slot = Slot::read(sql, &name)?;
+        let publication = Publication::read(sql, &name)?;
         let timelines = timeline::history(address, server)?;
         Ok(Replication { name, slot, publication, wal_end: server::wal_end(sql)?, timelines })
     }
@@ -65,7 +66,8 @@ impl Replication {
 
     /// Why the slot cannot continue the history.
     pub fn slot_gap(&self, server: &Server, journal: &Journal<'_>) -> Option<String> {
-        let (name, source) = (&self.name, &journal.source);
+        let name = &self.name;
+        let source = &journal.source;
         if !journal.is_new() && source.identity != server.identity {
             return Some(format!(
                 "the history is that of another server or database (system identifier and OID {}, found {})",
@@ -116,7 +118,8 @@ impl Replication {
         followed: &Followed,
         table: &Table,
     ) -> Option<String> {
-        let (name, found) = (&self.name, self.publication.as_ref()?);
+        let name = &self.name;
+        let found = self.publication.as_ref()?;
         let (_, changed_by) = journal.source.publication.as_ref()?;
         Some(if followed.table.oid != table.oid {
             format!(

@@ -210,8 +210,8 @@ impl<'a> Journal<'a> {
     /// The settings with an address that passes over a former primary, which can return with its outdated rows.
     /// With `resync`, an address of a single server accepts it. In a list, the right primary may only be down.
     pub fn narrow(db: &Db, settings: &Settings, resync: bool) -> Result<Settings> {
-        let (source, mut settings) =
-            (Journal::load(db, settings.journal())?.source, settings.clone());
+        let source = Journal::load(db, settings.journal())?.source;
+        let mut settings = settings.clone();
         let system = source.identity.split('/').next().and_then(|text| text.parse().ok());
         let timeline = source.timelines.last().map(|it| it.id).filter(|id| *id > 1);
         let is_chosen = resync && settings.address.servers().count() == 1;
@@ -292,7 +292,8 @@ impl<'a> Journal<'a> {
         cursor: Option<(usize, &Cursor)>,
     ) -> Result<()> {
         loop {
-            let (mut writes, tables) = (OperationList::default(), &self.source.tables);
+            let mut writes = OperationList::default();
+            let tables = &self.source.tables;
             for Revision { table, key, document, expect } in &revisions {
                 writes.put(&tables[*table].collection, key, document.clone(), *expect);
             }

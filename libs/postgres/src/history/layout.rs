@@ -79,7 +79,8 @@ impl Layout {
         if cells.len() != self.fields.len() {
             return Err(malformed("a row has other columns than its table"));
         }
-        let (mut fields, mut unsent) = (Object::with_capacity(cells.len() + 1), Vec::new());
+        let mut fields = Object::with_capacity(cells.len() + 1);
+        let mut unsent = Vec::new();
         for (at, field) in self.fields.iter().enumerate() {
             let Some(field) = field else { continue };
             match cell(at, cells, old) {

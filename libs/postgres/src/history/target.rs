@@ -44,7 +44,8 @@ pub(crate) fn has_erased<'n>(
 
 /// The settings that could refuse, change or remove rows, with the commands that help.
 pub(crate) fn problems(info: &CollectionInfo) -> Vec<String> {
-    let (name, settings) = (&info.name, &info.settings);
+    let name = &info.name;
+    let settings = &info.settings;
     let mut problems = Vec::new();
     let mut add = |fault: String, advice: String| {
         problems.push(format!("the collection {name} {fault}; {advice}"))
@@ -134,6 +135,7 @@ pub(crate) fn prepare(db: &Db, followed: &mut Followed) -> Result<()> {
             collection.describe()?
         }
     };
-    (followed.collection_id, followed.has_personal_keys) = (info.id, info.settings.personal_keys);
+    followed.collection_id = info.id;
+    followed.has_personal_keys = info.settings.personal_keys;
     Ok(())
 }

@@ -259,7 +259,9 @@ fn problems(root: &Member, members: &[Member], has_generated: bool) -> Vec<Strin
 }
 
 fn denials(root: &Member, server: &Server) -> Vec<String> {
-    let (name, role, mut problems) = (&root.sql, &server.role, Vec::new());
+    let name = &root.sql;
+    let role = &server.role;
+    let mut problems = Vec::new();
     if !root.is_reachable {
         let schema = identifier(&root.schema);
         problems.push(format!(

@@ -73,7 +73,8 @@ fn options(version: u32) -> String {
 
 /// The statement that creates the publication without tables, or completes its options.
 pub(crate) fn creation(found: Option<&Publication>, name: &str, version: u32) -> Option<String> {
-    let (name, options) = (identifier(name), options(version));
+    let name = identifier(name);
+    let options = options(version);
     match found {
         None => Some(format!("CREATE PUBLICATION {name} WITH ({options});")),
         Some(found) => {
@@ -100,7 +101,8 @@ pub(crate) fn addition(found: Option<&Publication>, name: &str, table: &Table) -
         Some(member) => removal(name, member) + " ",
         None => String::new(),
     };
-    let (name, table) = (identifier(name), table.name.sql());
+    let name = identifier(name);
+    let table = table.name.sql();
     Some(format!("{first}ALTER PUBLICATION {name} ADD TABLE ONLY {table};"))
 }
 

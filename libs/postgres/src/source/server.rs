@@ -80,7 +80,8 @@ impl Server {
             setting(format!("wal_level is {}", self.wal_level), "wal_level = logical".to_owned());
         }
         if self.slots_used + new_slots > self.slots_max {
-            let (used, max) = (self.slots_used, self.slots_max);
+            let used = self.slots_used;
+            let max = self.slots_max;
             setting(
                 format!(
                     "{used} of {max} replication slots are in use, and {new_slots} more are needed"

@@ -16,7 +16,9 @@ pub(crate) struct Timeline {
 
 /// The timelines that lead to the server's WAL, the oldest first.
 pub(crate) fn history(address: &Address, server: &Server) -> Result<Vec<Timeline>> {
-    let (mut timelines, mut begin, id) = (Vec::new(), Lsn::default(), server.timeline);
+    let mut timelines = Vec::new();
+    let mut begin = Lsn::default();
+    let id = server.timeline;
     if id > 1 {
         let mut sender = connect(address, Mode::Replication)?;
         server.recognize(&mut sender)?;

@@ -29,7 +29,8 @@ fn one(connection: &mut Connection, sql: &str) -> String {
 fn log_in(server: &Server, parameters: &str) -> Result<bool> {
     const SQL: &str = "SELECT ssl FROM pg_catalog.pg_stat_ssl WHERE pid = pg_backend_pid()";
     let home = server.folder().to_str().unwrap();
-    let (port, parameters) = (server.port(), parameters.replace('~', home));
+    let port = server.port();
+    let parameters = parameters.replace('~', home);
     let text = format!("host=127.0.0.1 port={port} dbname=postgres user=postgres {parameters}");
     let address = Address::parse_with(&text, |name| (name == "HOME").then(|| home.to_owned()))?;
     let ours = Connection::connect(&address, Mode::Sql).map(|mut it| one(&mut it, SQL) == "t");

@@ -77,11 +77,14 @@ fn words_of(blocks: &[&Block; 4]) -> [Vector; 16] {
     let mut words = [splat(0); 16];
     for quarter in 0..4 {
         let (a, b) = (words_of_one(blocks[0], quarter), words_of_one(blocks[1], quarter));
-        let (c, d) = (words_of_one(blocks[2], quarter), words_of_one(blocks[3], quarter));
-        let (ab, cd) = (vtrn1q_u32(a, b), vtrn1q_u32(c, d));
+        let c = words_of_one(blocks[2], quarter);
+        let d = words_of_one(blocks[3], quarter);
+        let ab = vtrn1q_u32(a, b);
+        let cd = vtrn1q_u32(c, d);
         words[4 * quarter] = lower(ab, cd);
         words[4 * quarter + 2] = upper(ab, cd);
-        let (ab, cd) = (vtrn2q_u32(a, b), vtrn2q_u32(c, d));
+        let ab = vtrn2q_u32(a, b);
+        let cd = vtrn2q_u32(c, d);
         words[4 * quarter + 1] = lower(ab, cd);
         words[4 * quarter + 3] = upper(ab, cd);
     }

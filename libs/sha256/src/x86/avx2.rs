@@ -85,17 +85,20 @@ fn words_of(blocks: &[&Block; 8]) -> [Vector; 16] {
         for group in 0..2 {
             let first = 4 * group;
             let (a, b) = (words_of_one(blocks[first], half), words_of_one(blocks[first + 1], half));
-            let (c, d) =
-                (words_of_one(blocks[first + 2], half), words_of_one(blocks[first + 3], half));
-            let (ab, cd) = (_mm256_unpacklo_epi32(a, b), _mm256_unpacklo_epi32(c, d));
+            let c = words_of_one(blocks[first + 2], half);
+            let d = words_of_one(blocks[first + 3], half);
+            let ab = _mm256_unpacklo_epi32(a, b);
+            let cd = _mm256_unpacklo_epi32(c, d);
             groups[first] = _mm256_unpacklo_epi64(ab, cd);
             groups[first + 1] = _mm256_unpackhi_epi64(ab, cd);
-            let (ab, cd) = (_mm256_unpackhi_epi32(a, b), _mm256_unpackhi_epi32(c, d));
+            let ab = _mm256_unpackhi_epi32(a, b);
+            let cd = _mm256_unpackhi_epi32(c, d);
             groups[first + 2] = _mm256_unpacklo_epi64(ab, cd);
             groups[first + 3] = _mm256_unpackhi_epi64(ab, cd);
         }
         for i in 0..4 {
-            let (first, second) = (groups[i], groups[4 + i]);
+            let first = groups[i];
+            let second = groups[4 + i];
             words[8 * half + i] = _mm256_permute2x128_si256::<0x20>(first, second);
             words[8 * half + 4 + i] = _mm256_permute2x128_si256::<0x31>(first, second);
         }

@@ -77,20 +77,25 @@ fn words_of(blocks: &[&Block; 16]) -> [Vector; 16] {
     for group in 0..4 {
         let first = 4 * group;
         let (a, b) = (words_of_one(blocks[first]), words_of_one(blocks[first + 1]));
-        let (c, d) = (words_of_one(blocks[first + 2]), words_of_one(blocks[first + 3]));
-        let (ab, cd) = (_mm512_unpacklo_epi32(a, b), _mm512_unpacklo_epi32(c, d));
+        let c = words_of_one(blocks[first + 2]);
+        let d = words_of_one(blocks[first + 3]);
+        let ab = _mm512_unpacklo_epi32(a, b);
+        let cd = _mm512_unpacklo_epi32(c, d);
         words[first] = _mm512_unpacklo_epi64(ab, cd);
         words[first + 1] = _mm512_unpackhi_epi64(ab, cd);
-        let (ab, cd) = (_mm512_unpackhi_epi32(a, b), _mm512_unpackhi_epi32(c, d));
+        let ab = _mm512_unpackhi_epi32(a, b);
+        let cd = _mm512_unpackhi_epi32(c, d);
         words[first + 2] = _mm512_unpacklo_epi64(ab, cd);
         words[first + 3] = _mm512_unpackhi_epi64(ab, cd);
     }
     // Then the quarters are transposed: those of one word come together.
     for i in 0..4 {
         let [a, b, c, d] = [words[i], words[4 + i], words[8 + i], words[12 + i]];
-        let (ab, cd) = (even(a, b), even(c, d));
+        let ab = even(a, b);
+        let cd = even(c, d);
         (words[i], words[8 + i]) = (even(ab, cd), odd(ab, cd));
-        let (ab, cd) = (odd(a, b), odd(c, d));
+        let ab = odd(a, b);
+        let cd = odd(c, d);
         (words[4 + i], words[12 + i]) = (even(ab, cd), odd(ab, cd));
     }
     words

@@ -74,11 +74,14 @@ fn words_of(blocks: &[&Block; 4]) -> [Vector; 16] {
     let mut words = [splat(0); 16];
     for quarter in 0..4 {
         let (a, b) = (words_of_one(blocks[0], quarter), words_of_one(blocks[1], quarter));
-        let (c, d) = (words_of_one(blocks[2], quarter), words_of_one(blocks[3], quarter));
-        let (ab, cd) = (_mm_unpacklo_epi32(a, b), _mm_unpacklo_epi32(c, d));
+        let c = words_of_one(blocks[2], quarter);
+        let d = words_of_one(blocks[3], quarter);
+        let ab = _mm_unpacklo_epi32(a, b);
+        let cd = _mm_unpacklo_epi32(c, d);
         words[4 * quarter] = swap_bytes(_mm_unpacklo_epi64(ab, cd));
         words[4 * quarter + 1] = swap_bytes(_mm_unpackhi_epi64(ab, cd));
-        let (ab, cd) = (_mm_unpackhi_epi32(a, b), _mm_unpackhi_epi32(c, d));
+        let ab = _mm_unpackhi_epi32(a, b);
+        let cd = _mm_unpackhi_epi32(c, d);
         words[4 * quarter + 2] = swap_bytes(_mm_unpacklo_epi64(ab, cd));
         words[4 * quarter + 3] = swap_bytes(_mm_unpackhi_epi64(ab, cd));
     }

@@ -57,7 +57,9 @@ impl BlockingBucket {
     /// Opens the place at `address`. See [`Place::open`].
     pub fn open(address: &str, options: &PlaceOptions) -> Result<BlockingBucket> {
         let place = Place::open(address, options)?;
-        let (address, options, source) = (place.to_string(), options.clone(), Mutex::default());
+        let address = place.to_string();
+        let options = options.clone();
+        let source = Mutex::default();
         Ok(BlockingBucket { place, address, options, source, runtime: OwnRuntime::new()? })
     }
 
@@ -103,11 +105,12 @@ impl BlockingBucket {
         damaged: &BTreeSet<String>,
     ) -> Result<(BackupReport, i64)> {
         // Find the state to continue: that of an interrupted run, or else the last backup.
-        let (place, id) = (&self.place, Hosted(database).status().id.to_string());
+        let place = &self.place;
+        let id = Hosted(database).status().id.to_string();
         let last = self.runtime.wait(|| newest_of(place, &id))?;
         last.iter().try_for_each(|(_, list)| list.check_kind(place, true))?;
-        let (number, incarnation) =
-            (last.as_ref().map_or(1, |it| it.0 + 1), database.incarnation());
+        let number = last.as_ref().map_or(1, |it| it.0 + 1);
+        let incarnation = database.incarnation();
         let is_taken_over =
             last.as_ref().and_then(|(_, list)| list.incarnation).is_some_and(|it| it < incarnation);
 
@@ -176,7 +179,8 @@ impl BlockingBucket {
 
     /// Explains the error of a run. Forgets the progress that it has continued, if this can be the cause.
     fn give_up(&self, error: Error, is_continued: bool, is_taken_over: bool) -> Error {
-        let (place, code) = (&self.place, error.code());
+        let place = &self.place;
+        let code = error.code();
         let error = match code {
             Code::IntegrityViolation if is_taken_over => behind_original(&self.address),
             _ => error,
@@ -225,7 +229,8 @@ impl Bucket for BlockingBucket {
             None => {
                 // An archive without these settings uses the variables, and not the service of the backup.
                 let set = |text: &str| (!text.is_empty()).then(|| text.to_owned());
-                let (endpoint, region) = (set(source.endpoint()), set(source.region()));
+                let endpoint = set(source.endpoint());
+                let region = set(source.region());
                 Place::open(
                     source.address(),
                     &PlaceOptions { endpoint, region, retain_days: None, ..self.options.clone() },

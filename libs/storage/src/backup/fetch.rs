@@ -128,7 +128,8 @@ impl Received<'_> {
     /// Changes one file into that of the backup `number`. Most files only grow, so their first parts remain.
     async fn update_file(&mut self, place: &Place, number: u64, file: StoredFile) -> Result<()> {
         let StoredFile { path, parts } = file;
-        let (to, is_new) = (self.folder.join(&path), !self.files.contains_key(&path));
+        let to = self.folder.join(&path);
+        let is_new = !self.files.contains_key(&path);
         let held = self.files.entry(path).or_default();
         let is_same = |(one, other): &(&Part, &Part)| one.sha256 == other.sha256;
         let same = held.iter().zip(&parts).take_while(is_same).count();

@@ -90,7 +90,8 @@ impl Sums {
             if length != file.stamp.0 || file.matching(&known.parts)? < known.parts.len() {
                 return Ok(None);
             }
-            (known.stamp, known.is_settled) = (Some(file.stamp), false);
+            known.stamp = Some(file.stamp);
+            known.is_settled = false;
         }
         Ok(Some(self))
     }
@@ -100,7 +101,8 @@ impl Sums {
     pub fn update(mut self, folder: &Path) -> Result<Option<Sums>> {
         let mut next = Sums::default();
         for file in files(folder)? {
-            let (stamp, is_large) = (Some(file.stamp), file.stamp.0 >= PART_BYTES);
+            let stamp = Some(file.stamp);
+            let is_large = file.stamp.0 >= PART_BYTES;
             let sums = match self.files.remove(&file.name) {
                 Some(known) if is_large && known.stamp == stamp => {
                     FileSums { is_settled: true, ..known }
@@ -145,7 +147,8 @@ impl FoundFile {
 
 /// The files of a backup folder. A missing folder has none.
 pub(super) fn files(folder: &Path) -> Result<Vec<FoundFile>> {
-    let (mut found, mut folders) = (Vec::new(), vec![folder.to_owned()]);
+    let mut found = Vec::new();
+    let mut folders = vec![folder.to_owned()];
     while let Some(dir) = folders.pop() {
         let failed = |error| Error::storage("list", &dir, error);
         let entries = match read_dir(&dir) {
@@ -155,7 +158,8 @@ pub(super) fn files(folder: &Path) -> Result<Vec<FoundFile>> {
         for entry in entries {
             let entry = entry.map_err(failed)?;
             let metadata = entry.metadata().map_err(failed)?;
-            let (path, own_name) = (entry.path(), entry.file_name());
+            let path = entry.path();
+            let own_name = entry.file_name();
             if metadata.is_dir() {
                 folders.push(path);
             } else if own_name != "LOCK" && !own_name.to_string_lossy().ends_with(".tmp") {

@@ -131,13 +131,16 @@ pub async fn proxy(
 ) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let (decide, target) = (Arc::new(decide), target.to_owned());
+    let decide = Arc::new(decide);
+    let target = target.to_owned();
     tokio::spawn(async move {
         loop {
             let (stream, _) = listener.accept().await.unwrap();
-            let (decide, target) = (decide.clone(), target.clone());
+            let decide = decide.clone();
+            let target = target.clone();
             let service = service_fn(move |request: Request<Incoming>| {
-                let (fault, target) = (decide(&request), target.clone());
+                let fault = decide(&request);
+                let target = target.clone();
                 async move { answer(request, fault, &target).await }
             });
             let connection =

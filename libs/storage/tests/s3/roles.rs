@@ -33,7 +33,8 @@ struct Mock {
 impl Mock {
     fn answer(&mut self, request: &Request<Incoming>) -> Fault {
         let header = |name| request.headers().get(name).map_or("", |it| it.to_str().unwrap());
-        let (path, query) = (request.uri().path(), request.uri().query().unwrap_or_default());
+        let path = request.uri().path();
+        let query = request.uri().query().unwrap_or_default();
         let content = match path {
             "/sts" if query.contains("WebIdentityToken=identity") => {
                 let [key, token, end] = self.issue();
@@ -65,7 +66,8 @@ impl Mock {
     /// A new key, its token, and its end in a minute.
     fn issue(&mut self) -> [String; 3] {
         self.issued += 1;
-        let (key, end) = (self.issued, Timestamp::now() + SignedDuration::from_mins(1));
+        let key = self.issued;
+        let end = Timestamp::now() + SignedDuration::from_mins(1);
         [key.to_string(), format!("of-{key}"), end.to_string()]
     }
 
@@ -96,7 +98,8 @@ async fn run(variables: &[(&str, &str)], token: &str) -> (Mock, String) {
     let mock = Arc::<Mutex<Mock>>::default();
     let answering = mock.clone();
     let address = proxy("", move |request| Some(answering.lock().unwrap().answer(request))).await;
-    let (url, file) = (format!("http://{address}"), tempfile::NamedTempFile::new().unwrap());
+    let url = format!("http://{address}");
+    let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), token).unwrap();
     let mut command = Command::new(env::current_exe().unwrap());
     command.args(["--exact", "--nocapture", TEST]).env(INNER, "1");

@@ -124,7 +124,8 @@ async fn an_object_is_copied_within_its_service_or_not_at_all() {
     let places = |options: &PlaceOptions| {
         ["s3://plain/old", "s3://locked/new"].map(|address| Place::open(address, options).unwrap())
     };
-    let ([source, target], name) = (places(&moto.options), "a/b+c=d ü");
+    let [source, target] = places(&moto.options);
+    let name = "a/b+c=d ü";
     source.put(name, "content".into()).await.unwrap();
     for place in [&source, &target] {
         assert!(place.copy_from(&source, name, "copy").await.unwrap());

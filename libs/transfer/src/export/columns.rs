@@ -122,7 +122,9 @@ pub struct Columns {
 
 impl Columns {
     fn new(headings: Vec<String>, is_chosen: bool) -> Columns {
-        let (mut attributes, mut fields, mut places) = (Vec::new(), Vec::new(), Vec::new());
+        let mut attributes = Vec::new();
+        let mut fields = Vec::new();
+        let mut places = Vec::new();
         for (column, heading) in headings.iter().enumerate() {
             match ATTRIBUTES.into_iter().chain([EVENT_TIME]).find(|name| *name == heading.as_str())
             {
@@ -222,7 +224,8 @@ impl Columns {
     /// The chosen fields of a record, as a document whose names are those of the columns.
     #[cfg(feature = "parquet")]
     pub fn select(&mut self, record: &Record) -> Result<blockdb::Document> {
-        let (document, mut selected) = (record.document.try_to_object()?, Object::new());
+        let document = record.document.try_to_object()?;
+        let mut selected = Object::new();
         for (field, (column, is_found)) in self.places.iter_mut().enumerate() {
             let value = self.fields.locate(field, &document).map(|(_, value)| value.clone());
             if let Some(value) = value.or_else(|| self.fields.in_arrays(field, &document)) {

@@ -36,7 +36,8 @@ impl Gaps {
         if self.first.is_some() {
             return;
         }
-        let (hash, is_full) = (xxh3_64(record.key.as_bytes()), self.revisions.len() == KEYS_MAX);
+        let hash = xxh3_64(record.key.as_bytes());
+        let is_full = self.revisions.len() == KEYS_MAX;
         let before = match self.revisions.get_mut(&hash) {
             Some(last) => Some(std::mem::replace(last, record.revision)),
             None if is_full => None,

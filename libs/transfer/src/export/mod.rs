@@ -182,7 +182,8 @@ impl<'a> Export<'a> {
         &mut self,
         write: impl FnOnce(&mut Layout, Stream<'_>) -> Outcome<Written>,
     ) -> Outcome<ExportReport> {
-        let (selected, messages) = (&self.selected, &self.messages);
+        let selected = &self.selected;
+        let messages = &self.messages;
         let mut salvage = match self.options.skip_damaged {
             true => {
                 Some(Salvage::new(&selected.collection, selected.after, selected.until, messages)?)
@@ -196,7 +197,8 @@ impl<'a> Export<'a> {
             )),
             None => selected.records()?,
         };
-        let (field, mut has_ended) = (self.ended_field()?, false);
+        let field = self.ended_field()?;
+        let mut has_ended = false;
         let mut gaps = if self.needs_all_revisions() { Gaps::of(selected)? } else { None };
         let mut records = records.zip(0..).map(|(record, count): (_, u64)| -> Result<Record> {
             if count > 0 && count.is_multiple_of(PROGRESS_RECORDS) {
@@ -255,7 +257,8 @@ impl<'a> Export<'a> {
 
     /// Reports a filter that matches nothing, its fields that no record has, and its operands of another type.
     fn note_filter(&self, has_matches: bool) -> Result<()> {
-        let (selected, messages) = (&self.selected, &self.messages);
+        let selected = &self.selected;
+        let messages = &self.messages;
         if selected.filter.is_empty() {
             return Ok(());
         }

@@ -56,8 +56,10 @@ impl ExportOptions {
     }
 
     fn conflict(&self) -> Option<String> {
-        let (after, as_of) = ((AFTER, self.after.is_some()), (AS_OF, self.as_of.is_some()));
-        let (newest, skips) = ((NEWEST, self.newest), (SKIP_DAMAGED, self.skip_damaged));
+        let after = (AFTER, self.after.is_some());
+        let as_of = (AS_OF, self.as_of.is_some());
+        let newest = (NEWEST, self.newest);
+        let skips = (SKIP_DAMAGED, self.skip_damaged);
         let forms = ((DOCUMENTS, self.documents), (EXTENDED_JSON, self.extended_json));
         let pairs = [(after, newest), (after, as_of), (skips, newest), (skips, as_of), forms];
         let ((one, _), (other, _)) = pairs.into_iter().find(|(one, other)| one.1 && other.1)?;

@@ -68,7 +68,8 @@ impl Parquet {
             )));
         }
         let stored = ArrowSchemaConverter::new().convert(&schema).map_err(internal)?;
-        let (width, mut widths) = (stored.num_columns(), vec![0; schema.fields().len()]);
+        let width = stored.num_columns();
+        let mut widths = vec![0; schema.fields().len()];
         (0..width).for_each(|column| widths[stored.get_column_root_idx(column)] += 1);
         if let Some(place) = widths.iter().position(|width| *width > FIELD_COLUMNS_MAX) {
             return Err(Error::invalid(format!(

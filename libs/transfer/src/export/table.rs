@@ -41,7 +41,8 @@ pub(super) fn write(
     let mut table = csv::Writer::from_writer(out);
     let headings = columns.headings().iter().map(|heading| protect(heading).into_owned());
     table.write_record(headings)?;
-    let (mut written, mut cells) = (Written::default(), Vec::new());
+    let mut written = Written::default();
+    let mut cells = Vec::new();
     for record in records {
         let record = record?;
         columns.fill(&record, &mut cells)?;

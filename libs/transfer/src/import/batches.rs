@@ -139,7 +139,8 @@ impl Batches {
             }
             match self.receiver.recv_timeout(POLL) {
                 Ok(batch) => {
-                    (self.polls, self.is_flowing) = (0, true);
+                    self.polls = 0;
+                    self.is_flowing = true;
                     return Some(batch);
                 }
                 Err(RecvTimeoutError::Timeout) => self.polls += 1,

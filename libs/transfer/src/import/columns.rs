@@ -61,7 +61,8 @@ mod tests {
             collect("", &document.to_object(), &mut found);
         }
         let found: Vec<_> = found.iter().map(|(name, kind)| (name.as_str(), *kind)).collect();
-        let (text, number) = (Some(Type::Text), Some(Type::Number));
+        let text = Some(Type::Text);
+        let number = Some(Type::Number);
         assert_eq!(found, [("both", None), ("n", number), ("payer.age", number), ("zip", text)]);
     }
 }

@@ -93,7 +93,8 @@ mod tests {
             (r#"{".":1,"a..b":2,"a.":3,"1.5":4}"#, r#"{".":1,"1":{"5":4},"a.":3,"a..b":2}"#),
         ];
         for (text, right) in cases {
-            let (found, right) = (expanded(text).unwrap(), Document::from_json(right).unwrap());
+            let found = expanded(text).unwrap();
+            let right = Document::from_json(right).unwrap();
             assert_eq!(found, right.to_json(), "{text}");
         }
     }

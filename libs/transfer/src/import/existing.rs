@@ -115,7 +115,8 @@ impl Existing {
         // The sort is stable, because a line can have several documents.
         new.sort_by(|one, next| one.line.cmp(&next.line));
         self.is_settling = true;
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         for item in new {
             bytes += item.document.len_bytes();
             batch.push(item);
@@ -308,7 +309,8 @@ impl Existing {
             };
             Ok(record.is_some_and(|record| self.equality.is_equal(&record.document, item)))
         };
-        let (key, named) = (&newest.key, item.revision);
+        let key = &newest.key;
+        let named = item.revision;
         if is_revision(named)? {
             return Ok(Step::Unchanged);
         }

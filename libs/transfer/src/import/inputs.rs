@@ -112,8 +112,10 @@ impl Inputs {
         if let Some(documents) = self.only.take() {
             return Ok(documents);
         }
-        let (observer, read) = (self.observer.clone(), self.bytes.clone());
-        let (bytes_total, files) = (self.bytes_total, self.len());
+        let observer = self.observer.clone();
+        let read = self.bytes.clone();
+        let bytes_total = self.bytes_total;
+        let files = self.len();
         let on_read = move |count: usize| {
             let bytes = read.fetch_add(count as u64, Ordering::Relaxed) + count as u64;
             observer.reading(Progress { bytes, bytes_total, file: file + 1, files });

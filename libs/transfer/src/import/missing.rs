@@ -157,7 +157,9 @@ impl Missing {
             return Ok(0);
         }
         let now = Value::Timestamp(Timestamp::from_micros(Host::real().clock.wall_us()));
-        let (mut ended, mut records, mut bytes) = (0, Vec::new(), 0);
+        let mut ended = 0;
+        let mut records = Vec::new();
+        let mut bytes = 0;
         for record in collection.scan(..).iter()? {
             let record = record?;
             if !self.is_missing(&record) {
@@ -178,7 +180,8 @@ impl Missing {
 
 /// Sets the field that marks ended records. Returns its name.
 fn begin_marking(collection: &Collection) -> Result<String> {
-    let (mut exists, mut having) = (Object::new(), Object::new());
+    let mut exists = Object::new();
+    let mut having = Object::new();
     exists.insert("$exists", true);
     having.insert(ENDED_FIELD, exists);
     if let Some(record) = collection.find(having)?.first()? {

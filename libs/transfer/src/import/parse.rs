@@ -279,7 +279,8 @@ impl Reading {
         self.keys.found();
         batch.rounded += rounded;
         batch.bytes += document.as_bytes().len();
-        let (number, row) = (self.number, parsed.row);
+        let number = self.number;
+        let row = parsed.row;
         batch.bytes +=
             row.as_ref().filter(|row| row.fault.is_some()).map_or(0, |row| row.len_bytes());
         batch.items.push(Item {

@@ -111,7 +111,8 @@ impl Request {
                 rejected.note(error.detail());
             }
         }
-        let (errors, notes) = (self.messages.errors(), self.messages.notes());
+        let errors = self.messages.errors();
+        let notes = self.messages.notes();
         Ok(ImportPreview { rejected: rejected.count(), errors, notes, ..preview })
     }
 }

@@ -109,7 +109,8 @@ impl Rejected {
 
     /// Reports the total number, if some lines were not reported individually.
     pub fn finish(&self) {
-        let (count, told) = (self.count, self.told);
+        let count = self.count;
+        let told = self.told;
         if count > told {
             self.messages
                 .note(&format!("{count} lines were rejected, of which {told} are listed here"));

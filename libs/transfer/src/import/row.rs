@@ -173,7 +173,8 @@ impl Sheet {
             _ => false,
         };
         if may_be_rounded && is_rounded(&text(stored), cell) {
-            let (name, old) = (column.name.as_deref().unwrap_or_default(), text(stored));
+            let name = column.name.as_deref().unwrap_or_default();
+            let old = text(stored);
             return Err(Error::invalid(format!(
                 "the column {name:?} has {cell} instead of {old}, as if a spreadsheet had rounded it; \
                  remove the column from the table, or change the record with {advice}",
@@ -292,7 +293,8 @@ impl Row {
             (0..sheet.places.len()).map(|field| sheet.headings.locate(field, object)).collect();
         let mut edits = Vec::new();
         for (field, place) in sheet.places.iter().enumerate() {
-            let (column, cell) = (&sheet.columns[*place], self.cells[*place].as_deref());
+            let column = &sheet.columns[*place];
+            let cell = self.cells[*place].as_deref();
             let stored = found[field].as_ref().map(|(_, value)| *value);
             if sheet.is_untouched(column, cell, stored) {
                 continue;

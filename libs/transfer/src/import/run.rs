@@ -114,7 +114,9 @@ impl Sources {
             // A folder or a pattern can have several files next time, so messages name the file.
             let are_several = !matches!(&sources[..], [source] if source.path == files[0]);
             let state = options.state.as_deref().map(|path| State::open(path, state_wait));
-            let (name, tables, options) = (name.to_owned(), options.tables(), options.clone());
+            let name = name.to_owned();
+            let tables = options.tables();
+            let options = options.clone();
             let request = Request {
                 name,
                 options,
@@ -337,7 +339,8 @@ impl Request {
         }
         let mut identity =
             self.identify(&collection, &begun).map_err(|it| it.note("0 records were stored"))?;
-        let (options, first) = (&self.options, begun.first.as_ref());
+        let options = &self.options;
+        let first = begun.first.as_ref();
         let existing = self.existing(db, info)?;
         let mut store = Store::new(db, &self.name, options.on_error, existing, rejected);
         store.collection.note_import();
@@ -355,7 +358,8 @@ impl Request {
         let mut has_marks = false;
         // A state file and acknowledgements need the result of each batch before the next one is written.
         let may_overlap = state.is_none() && !options.acks && !identity.knows_rows;
-        let (mut first, mut rest) = (begun.first.map(Ok), begun.rest);
+        let mut first = begun.first.map(Ok);
+        let mut rest = begun.rest;
         while let Some(batch) = first.take().or_else(|| rest.next()) {
             let written = batch.and_then(|mut batch| {
                 if batch.is_empty() {
@@ -370,7 +374,8 @@ impl Request {
                 }
                 store.recognised += identity.remove_stored(&mut batch)?;
                 identity.give_keys(&mut batch);
-                let (last_line, size) = (batch.last_line, batch.items.len());
+                let last_line = batch.last_line;
+                let size = batch.items.len();
                 let fits = |next: &Batch| next.items.len() == size && is_plain(next);
                 let mut following = || {
                     let mut next = may_overlap.then(|| rest.next_if(fits))??;

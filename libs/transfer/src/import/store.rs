@@ -216,11 +216,14 @@ impl Store {
         let lines = items.iter().map(|item| item.line.clone()).collect();
         let mut series = Series { items: items.into_iter(), lines, following };
         let options = InsertMany { batch: size, on_error: self.on_error };
-        let (mut done, mut result) = (0, BulkResult::default());
+        let mut done = 0;
+        let mut result = BulkResult::default();
         let ended = self.collection.insert_many_with(&mut series, options, &mut |count, so_far| {
-            (done, result) = (count as usize, so_far.clone());
+            done = count as usize;
+            result = so_far.clone();
         });
-        let (result, lines) = (ended.as_ref().unwrap_or(&result), series.lines);
+        let result = ended.as_ref().unwrap_or(&result);
+        let lines = series.lines;
         self.inserted += result.inserted;
         let known = result.errors.iter().filter_map(|error| {
             let line = lines.get(usize::try_from(error.index).ok()?)?.clone();

@@ -116,8 +116,8 @@ mod tests {
             let document = times.convert(Document::from_json(text).unwrap()).unwrap();
             serde_json::from_str(&document.to_json()).unwrap()
         };
-        let (text, time) =
-            ("2026-03-04T10:30:00+01:00", json!({ "$timestamp": "2026-03-04T09:30:00.000000Z" }));
+        let text = "2026-03-04T10:30:00+01:00";
+        let time = json!({ "$timestamp": "2026-03-04T09:30:00.000000Z" });
         let given = json!({ "at": text, "end": text, "note": text, "log": [{ "at": text }, 1] });
         let expected = json!({ "at": time, "end": time, "note": text, "log": [{ "at": time }, 1] });
         assert_eq!(convert(&given.to_string()), expected);

@@ -76,7 +76,8 @@ pub fn source_name(name: &Path) -> &Path {
 
 /// Reads all documents of an input in memory. The first rejected one is an error.
 pub fn documents_in(bytes: &'static [u8], name: &Path) -> Result<Vec<Document>> {
-    let (mut input, mut documents) = (Documents::new(Box::new(bytes), name, None)?, Vec::new());
+    let mut input = Documents::new(Box::new(bytes), name, None)?;
+    let mut documents = Vec::new();
     while let Some((_, document)) = input.next(&mut |text| Document::from_json_slice(text))? {
         documents.push(document?);
     }

@@ -189,13 +189,16 @@ impl Documents {
                 };
             };
             if self.array.is_some() && first == b']' {
-                (self.array, self.is_within_line) = (None, true);
+                self.array = None;
+                self.is_within_line = true;
                 self.start += 1;
                 self.leave_list()?;
             } else if self.array.is_none() && first == b'{' && self.enter_list()? {
-                (self.array, self.is_within_line) = (Some(self.line), true);
+                self.array = Some(self.line);
+                self.is_within_line = true;
             } else if self.array.is_none() && first == b'[' && self.is_array_of_documents()? {
-                (self.array, self.is_within_line) = (Some(self.line), true);
+                self.array = Some(self.line);
+                self.is_within_line = true;
                 self.start += 1;
             } else {
                 return self.document(read).map(Some);

@@ -61,7 +61,8 @@ impl Headings {
         column: usize,
         object: &'d Object,
     ) -> Option<(Cow<'_, [String]>, &'d Value)> {
-        let (text, names) = (&self.texts[column], &self.names[column]);
+        let text = &self.texts[column];
+        let names = &self.names[column];
         if let Some(value) = at(object, names) {
             return Some((Cow::Borrowed(names.as_slice()), value));
         }

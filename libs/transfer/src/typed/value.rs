@@ -22,7 +22,9 @@ pub(super) fn condition(field: &str, operator: &str, word: &str) -> Result<Objec
         };
         return Ok(one(field, one(operator, operand)));
     }
-    let (text, scalar, target) = (word.trim_matches(QUOTES), scalar(word), Target::parse(field)?);
+    let text = word.trim_matches(QUOTES);
+    let scalar = scalar(word);
+    let target = Target::parse(field)?;
     let operands: Vec<Value> = match target {
         Target::Time => vec![Timestamp::parse(text)?.into()],
         Target::Seq | Target::Revision => vec![scalar.clone().unwrap_or_else(|| text.into())],
@@ -31,8 +33,8 @@ pub(super) fn condition(field: &str, operator: &str, word: &str) -> Result<Objec
     };
     let is = |operator: &str, operand: Value| one(field, one(operator, operand));
     let either = |first, second| joined("$or", vec![first, second]);
-    let (is_text, is_bare) =
-        (target.field().is_some_and(|it| it.reading().is_none()), word == text);
+    let is_text = target.field().is_some_and(|it| it.reading().is_none());
+    let is_bare = word == text;
     let has_words = |word: &str| spellings(word, |it| is(WORDS, it.into()));
     let equal = || is("$eq", text.into());
     let like = |start, end| spellings(word, |it| is("$regex", pattern(start, it, end)));

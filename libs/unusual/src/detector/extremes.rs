@@ -54,7 +54,8 @@ impl Extremes {
         if self.count <= VALUES_MIN || known.is_empty() {
             return None;
         }
-        let (excess, margin) = (known.excess(value), MARGIN * (known.high - known.low));
+        let excess = known.excess(value);
+        let margin = MARGIN * (known.high - known.low);
         (excess.abs() > margin.max(ROUNDING * value.abs())).then_some(value - excess)
     }
 }

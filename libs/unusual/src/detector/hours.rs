@@ -106,7 +106,8 @@ impl Hours {
         }
         let mut range = Range { low: lows[(lows.len() - 1) / 2], high: highs[highs.len() - 2] };
         let (lows, highs) = ends(&WEEKS_AGO);
-        let (knows_week, ignored) = (!lows.is_empty(), usize::from(lows.len() >= TRIMMED_FROM));
+        let knows_week = !lows.is_empty();
+        let ignored = usize::from(lows.len() >= TRIMMED_FROM);
         if knows_week {
             range = range.with(lows[ignored]).with(highs[highs.len() - 1 - ignored]);
         }

@@ -155,7 +155,8 @@ impl Detector {
 
         let of_hour = self.recent.iter().rev().take_while(|(time_s, _)| *time_s > at_s - HOUR_S);
         let count = of_hour.count();
-        let (last_hour, expected) = (self.newest(count), self.expected(at_s.div_euclid(HOUR_S)));
+        let last_hour = self.newest(count);
+        let expected = self.expected(at_s.div_euclid(HOUR_S));
         let slight = self.find_extreme(last_hour, expected.daily_range);
         let rise = self.find_rise(last_hour, count, expected.bounds);
         let strong = rise.or_else(|| self.find_drop(last_hour, count, expected.bounds));
@@ -208,7 +209,8 @@ impl Detector {
 
     /// Adds the newest value to all extremes, and describes the first that it exceeds.
     fn find_extreme(&mut self, last_hour: Span, daily_range: Option<Range>) -> Option<Finding> {
-        let (at_s, value) = (self.newest_s(), self.newest(1));
+        let at_s = self.newest_s();
+        let value = self.newest(1);
         let long = (self.recent.len() == RECENT).then(|| self.newest(RECENT));
         let [of_values, of_long, of_distances] = &mut self.extremes;
         let by_value = of_values.add(at_s, value.mean).map(|known| (value, known));
@@ -223,7 +225,8 @@ impl Detector {
 
     /// Compares the last hour, which has `count` values, with its upper bound. Remembers it if it is only a burst.
     fn find_rise(&mut self, hour: Span, count: usize, bounds: Option<Bounds>) -> Option<Finding> {
-        let (bounds, at_s) = (bounds?, self.newest_s());
+        let bounds = bounds?;
+        let at_s = self.newest_s();
         let (seen, rise_min, burst_weight) = match self.quantity {
             // Steps that were not observed may have had no events.
             Quantity::Count { step_s, rise_min } => {
@@ -250,10 +253,12 @@ impl Detector {
     /// Compares the last hour with its lower bound. At the end of an hour, also compares the last [`DROP_HOURS`].
     fn find_drop(&self, hour: Span, count: usize, bounds: Option<Bounds>) -> Option<Finding> {
         let Quantity::Count { step_s, .. } = self.quantity else { return None };
-        let (step_s, at_s) = (i64::from(step_s), self.newest_s());
+        let step_s = i64::from(step_s);
+        let at_s = self.newest_s();
         let end_s = at_s + step_s;
         let judge = |span: Span, bounds: Bounds| {
-            let (low, steps) = (bounds.range.low, (end_s - span.from_s) / step_s);
+            let low = bounds.range.low;
+            let steps = (end_s - span.from_s) / step_s;
             let is_drop = span.mean <= low / DROP && low * steps as f32 >= DROP_EVENTS_MIN;
             (is_drop && self.has_learned(bounds)).then(|| self.describe(span, low))
         };
@@ -284,7 +289,8 @@ impl Detector {
         let length = ((to_s - from_s + HOUR_S / 2) / HOUR_S).max(1);
         let last = (from_s.midpoint(to_s) + (length - 1) * HOUR_S / 2).div_euclid(HOUR_S);
         let usual = self.hours.usual(last, length).unwrap_or(known);
-        let (seen, usual) = (f64::from(mean) * steps, f64::from(usual) * steps);
+        let seen = f64::from(mean) * steps;
+        let usual = f64::from(usual) * steps;
         Finding { from_s, to_s, seen, usual, is_strong: false, is_new: false }
     }
 
@@ -312,7 +318,8 @@ impl Detector {
         }
         let hours = Field::take(from)?;
         let extremes = [Field::take(from)?, Field::take(from)?, Field::take(from)?];
-        let (bursts, expected) = (floats::take(from)?, None);
+        let bursts = floats::take(from)?;
+        let expected = None;
         Some(Detector {
             quantity,
             begun_s,

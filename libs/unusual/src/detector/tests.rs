@@ -24,7 +24,9 @@ fn office_with(hours: &[i64], count: f64) -> Vec<(i64, f64, f64)> {
 
 #[test]
 fn a_count_is_judged_by_its_time_of_the_day_and_of_the_week() {
-    let (noon, night, weekend) = (15 * 24 + 12, 15 * 24 + 2, 19 * 24 + 12);
+    let noon = 15 * 24 + 12;
+    let night = 15 * 24 + 2;
+    let weekend = 19 * 24 + 12;
     assert_eq!(office_with(&[], 0.0), []);
     assert_eq!(office_with(&[night], 1000.0), [(night, 1000.0, 20.0)]);
     assert_eq!(office_with(&[noon], 20.0), [(noon, 20.0, 1000.0)]);
@@ -78,7 +80,8 @@ fn a_new_extreme_is_one_slight_finding_unless_chance_explains_it() {
         let count = |hour| if (300..303).contains(&hour) { raised } else { usual };
         Vec::from_iter((0..400).filter_map(|hour| detector.observe(hour * HOUR_S, count(hour))))
     };
-    let (from_s, to_s) = (300 * HOUR_S, 301 * HOUR_S);
+    let from_s = 300 * HOUR_S;
+    let to_s = 301 * HOUR_S;
     let slight =
         Finding { from_s, to_s, seen: 1500.0, usual: 1000.0, is_strong: false, is_new: true };
     assert_eq!(findings(1000.0, 1500.0), [slight]);
@@ -97,7 +100,8 @@ fn learning_begins_again_after_a_clock_was_far_ahead() {
 #[test]
 fn a_loaded_state_has_a_fixed_size_and_continues_with_the_same_findings() {
     let count = |hour: i64| office(hour) * if hour % 101 == 0 { 1000.0 * hour as f64 } else { 1.0 };
-    let (mut running, mut loaded) = (Detector::new(HOURLY, 0), Detector::new(HOURLY, 0));
+    let mut running = Detector::new(HOURLY, 0);
+    let mut loaded = Detector::new(HOURLY, 0);
     let mut findings = 0;
     for hour in 0..1000 {
         let mut bytes = Vec::new();

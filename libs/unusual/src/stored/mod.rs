@@ -222,7 +222,9 @@ fn count(
     // The defaults would be those of the collection's event time.
     query.time.get_or_insert_with(|| "$time".to_owned());
     query.time_zone = Some("UTC".to_owned());
-    let (mut all, mut untimed, tally) = (Vec::<Series>::new(), 0, blockdb::Tally::default());
+    let mut all = Vec::<Series>::new();
+    let mut untimed = 0;
+    let tally = blockdb::Tally::default();
     // The groups are ordered by their values, and then by their time.
     for group in collection.aggregate_tallying(&query, &tally)? {
         let Some(Value::Int(count)) = group.get("count")? else {
@@ -234,7 +236,8 @@ fn count(
             continue;
         };
         let by = group.get("by")?.unwrap_or_default();
-        let (hour, count) = (hour_of(time), count.unsigned_abs());
+        let hour = hour_of(time);
+        let count = count.unsigned_abs();
         match all.last_mut().filter(|series| series.by == by) {
             Some(series) => _ = series.counts.insert(hour, count),
             None => all.push(Series { by, counts: BTreeMap::from([(hour, count)]) }),
@@ -255,8 +258,8 @@ impl Series {
         for hour in replay.first..=replay.last {
             // A server ends the question if its client has disconnected.
             supervision::check_now()?;
-            let (count, is_open) =
-                (self.count(hour) as f64, hour == replay.last && !replay.is_complete);
+            let count = self.count(hour) as f64;
+            let is_open = hour == replay.last && !replay.is_complete;
             let finding = detector.observe(hour * HOUR_S, count);
             let usual = |hour: i64| detector.usual(hour * HOUR_S).unwrap_or(0.0);
             if let Some(finding) = finding.filter(|it| !is_open || it.seen > it.usual) {
@@ -307,7 +310,8 @@ impl Series {
 /// Makes the last episode of `found` the one of `finding`. A finding continues an episode that it touches, if both have the
 /// same direction and strength. A strong finding replaces a slight episode that it touches.
 fn begin(found: &mut Vec<Growing>, finding: &Finding) {
-    let (mut first, is_rise) = (finding.from_s.div_euclid(HOUR_S), finding.seen > finding.usual);
+    let mut first = finding.from_s.div_euclid(HOUR_S);
+    let is_rise = finding.seen > finding.usual;
     found.pop_if(|last| last.end >= first && finding.is_strong && !last.is_strong);
     if let Some(last) = found.last().filter(|last| last.end >= first) {
         if (last.is_rise, last.is_strong) == (is_rise, finding.is_strong) {

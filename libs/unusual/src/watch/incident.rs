@@ -39,7 +39,8 @@ impl fmt::Display for Incident {
             Measure::Refusals => ("refusals", 1.0, 0),
             Measure::Latency => ("ms per request", 1.0, 1),
         };
-        let (seen, usual) = (seen / divisor, usual / divisor);
+        let seen = seen / divisor;
+        let usual = usual / divisor;
         write!(f, "{}: {seen:.digits$} {unit} in the ", self.subject)?;
         match (to_s - from_s) / HOUR_S {
             0 | 1 => f.write_str("hour")?,

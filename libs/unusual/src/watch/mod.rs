@@ -113,7 +113,8 @@ struct Watched {
 
 impl Watched {
     fn observe(&mut self, subject: &Subject, at_s: i64, activity: &Activity) -> Vec<Incident> {
-        let (series, mut begun) = (self.detectors.iter_mut().zip(&mut self.incidents), Vec::new());
+        let series = self.detectors.iter_mut().zip(&mut self.incidents);
+        let mut begun = Vec::new();
         for (measure, (detector, last)) in Measure::ALL.into_iter().zip(series) {
             let Some(value) = activity.value(measure) else { continue };
             let detector = detector.get_or_insert_with(|| Detector::new(measure.quantity(), at_s));
@@ -166,7 +167,10 @@ impl Watch {
     /// Learns that the tokens that are not watched sent no request in the step that begins at `at_s`.
     pub fn observe_unused(&mut self, at_s: i64) {
         let none = Some(0);
-        let (writes, reads, sent_bytes, refusals) = (none, none, none, none);
+        let writes = none;
+        let reads = none;
+        let sent_bytes = none;
+        let refusals = none;
         let idle = Activity { writes, reads, sent_bytes, refusals, ..Activity::default() };
         self.unused.observe(&Subject::Anonymous, at_s, &idle);
     }

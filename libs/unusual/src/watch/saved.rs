@@ -85,7 +85,8 @@ impl Watched {
             if has_incident {
                 let (from_s, to_s, until_s) = Field::take(from)?;
                 let (seen, usual) = Field::take(from)?;
-                let (seen, usual) = (f64::from_bits(seen), f64::from_bits(usual));
+                let seen = f64::from_bits(seen);
+                let usual = f64::from_bits(usual);
                 let finding = Finding { from_s, to_s, seen, usual, is_strong: true, is_new: false };
                 *incident =
                     Some((Incident { subject: subject.clone(), measure, finding }, until_s));

@@ -13,7 +13,9 @@ fn token(number: usize) -> Subject {
 
 #[test]
 fn the_alert_names_the_peak_and_the_usual_count_and_ends_after_the_incident() {
-    let (mut watch, mut begun, mut complaints) = (Watch::default(), 0, Vec::new());
+    let mut watch = Watch::default();
+    let mut begun = 0;
+    let mut complaints = Vec::new();
     for at_s in (0..10 * DAY_S).step_by(STEP_S as usize) {
         let count = if (9 * DAY_S..9 * DAY_S + HOUR_S).contains(&at_s) { 5000 } else { 50 };
         begun += watch.observe(&token(1), at_s, &reads(count)).len();
@@ -28,7 +30,8 @@ fn the_alert_names_the_peak_and_the_usual_count_and_ends_after_the_incident() {
 
 #[test]
 fn the_first_activity_of_an_old_token_or_without_a_token_is_judged_but_not_that_of_a_new_one() {
-    let (mut watch, now_s) = (Watch::default(), 40 * DAY_S);
+    let mut watch = Watch::default();
+    let now_s = 40 * DAY_S;
     let refused = |count| Activity { refusals: Some(count), ..Activity::default() };
     for at_s in (0..now_s).step_by(STEP_S as usize) {
         watch.observe(&Subject::Anonymous, at_s, &refused(0));

@@ -133,7 +133,8 @@ fn reach_in_array(
 ) -> Result<(usize, Option<Reached<'static>>)> {
     check_depth(depth).map_err(corrupt)?;
     let (_, count) = take_head(&mut rest).map_err(cut_off)?;
-    let (mut objects, mut values) = (0, Vec::with_capacity(count.min(16) as usize));
+    let mut objects = 0;
+    let mut values = Vec::with_capacity(count.min(16) as usize);
     for left in (0..count).rev() {
         if rest.first().is_some_and(|head| head >> 5 == MAP) {
             objects += 1;
@@ -299,13 +300,15 @@ fn skip(rest: &mut &[u8]) -> Result<(), CutOff> {
 fn take_head(rest: &mut &[u8]) -> Result<(u8, u64), CutOff> {
     let (&first, after) = rest.split_first().ok_or(CutOff)?;
     *rest = after;
-    let (major, short) = (first >> 5, first & 31);
+    let major = first >> 5;
+    let short = first & 31;
     let length = match short {
         0..24 => return Ok((major, u64::from(short))),
         24..28 => 1u64 << (short - 24),
         _ => return Err(CutOff),
     };
-    let (word, argument) = (after.first_chunk(), take(rest, length)?);
+    let word = after.first_chunk();
+    let argument = take(rest, length)?;
     Ok(match word {
         Some(word) => (major, u64::from_be_bytes(*word) >> (64 - 8 * length)),
         None => (major, argument.iter().fold(0, |value, byte| value << 8 | u64::from(*byte))),

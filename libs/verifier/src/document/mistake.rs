@@ -70,7 +70,9 @@ fn place(text: &[u8], at: usize) -> (usize, usize) {
 
 /// Finds the first mistake and the end of the first value.
 fn scan(text: &[u8]) -> (Option<Mistake>, End) {
-    let (mut first, mut at, mut depth) = (None, 0, 0_usize);
+    let mut first = None;
+    let mut at = 0;
+    let mut depth = 0_usize;
     let mut is_after_comma = false;
     while let Some(byte) = text.get(at).copied() {
         let start = at;

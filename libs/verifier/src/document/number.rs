@@ -60,7 +60,8 @@ pub(super) fn may_lose(text: &[u8], has_tiny: bool) -> bool {
 
 /// All numbers of `text`, which must be valid JSON, that a document cannot represent.
 pub(super) fn losses(text: &[u8]) -> impl Iterator<Item = Loss<'_>> {
-    let (mut at, mut place) = (0, 0);
+    let mut at = 0;
+    let mut place = 0;
     std::iter::from_fn(move || {
         while let Some(byte) = text.get(at) {
             match byte {
@@ -172,8 +173,8 @@ impl<'a> Decimal<'a> {
         };
         let mantissa = &token[..end];
         let point = mantissa.iter().position(|byte| *byte == b'.').unwrap_or(end);
-        let (mut whole, mut fraction) =
-            (&mantissa[..point], mantissa.get(point + 1..).unwrap_or_default());
+        let mut whole = &mantissa[..point];
+        let mut fraction = mantissa.get(point + 1..).unwrap_or_default();
         if !whole.iter().chain(fraction).all(u8::is_ascii_digit) {
             return None;
         }

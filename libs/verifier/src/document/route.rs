@@ -25,7 +25,8 @@ impl Unescaped {
         if !path.contains('\\') {
             return None;
         }
-        let (mut text, mut dots) = (String::with_capacity(path.len()), Vec::new());
+        let mut text = String::with_capacity(path.len());
+        let mut dots = Vec::new();
         let mut characters = path.chars().peekable();
         while let Some(character) = characters.next() {
             let protected =

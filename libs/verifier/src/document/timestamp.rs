@@ -148,13 +148,16 @@ fn read_loosely(text: &[u8]) -> Option<i128> {
     if !is_marked || !matches!(head[10], b'T' | b't' | b' ') {
         return None;
     }
-    let (mut second, mut nanos) = (0, 0);
+    let mut second = 0;
+    let mut nanos = 0;
     if let [b':', s1, s2, rest @ ..] = tail {
-        (second, tail) = (i8::try_from(digits(&[*s1, *s2])?).ok()?, rest);
+        second = i8::try_from(digits(&[*s1, *s2])?).ok()?;
+        tail = rest;
         if let [b'.' | b',', rest @ ..] = tail {
             let length = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
             let kept = &rest[..length.min(9)];
-            (nanos, tail) = (digits(kept)? * 10_i64.pow(9 - kept.len() as u32), &rest[length..]);
+            nanos = digits(kept)? * 10_i64.pow(9 - kept.len() as u32);
+            tail = &rest[length..];
         }
     }
     let field = |at: usize| digits(&head[at..at + 2]).and_then(|n| i8::try_from(n).ok());
@@ -202,7 +205,8 @@ fn offset_seconds(text: &[u8]) -> Option<i64> {
     match text {
         b"Z" | b"z" => Some(0),
         [sign @ (b'+' | b'-'), h1, h2, b':', m1, m2] => {
-            let (hours, minutes) = (digits(&[*h1, *h2])?, digits(&[*m1, *m2])?);
+            let hours = digits(&[*h1, *h2])?;
+            let minutes = digits(&[*m1, *m2])?;
             let seconds = hours * 3600 + minutes * 60;
             let known = hours < 24 && minutes < 60;
             known.then_some(if *sign == b'-' { -seconds } else { seconds })

@@ -343,7 +343,8 @@ pub(super) fn check_since(
     let held = held.checkpoint();
     if let Some((earlier, later)) = succession(held, checkpoint) {
         if keys.separates(LogName::of(&earlier.origin), LogName::of(&later.origin)) {
-            let (origin, other) = (&checkpoint.origin, &held.origin);
+            let origin = &checkpoint.origin;
+            let other = &held.origin;
             let detail = format!(
                 "you have accepted that {origin} and {other} are different histories, so your checkpoint proves \
                  nothing about this receipt; use one of {origin}"
@@ -365,7 +366,8 @@ pub(super) fn check_since(
 /// Checks that the path has the length that its two sizes require.
 fn check_length(since: &ConsistencyProof, size: u64) -> Result<()> {
     let (old, new) = (since.held_size.min(size), since.held_size.max(size));
-    let (due, found) = (consistency_length(old, new), since.path.len());
+    let due = consistency_length(old, new);
+    let found = since.path.len();
     if since.held_size == 0 || found != due {
         return Err(violation(format!(
             "consistency proof from size {old} to {new} needs {due} hashes, got {found}"

@@ -139,7 +139,8 @@ impl VerifiedCheckpoint {
         }
         let all: Vec<VerifierKey> = logs.iter().chain(keys.witnesses()).cloned().collect();
         let mut log_key_ids = Vec::new();
-        let (mut cosigned, mut witnesses) = (Vec::<&VerifierKey>::new(), Vec::new());
+        let mut cosigned = Vec::<&VerifierKey>::new();
+        let mut witnesses = Vec::new();
         let mut revoked = None;
         for signer in parsed.signers(&all)? {
             let key = &all[signer.key];

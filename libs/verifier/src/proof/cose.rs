@@ -380,7 +380,8 @@ fn read_protected(decoder: &mut Decoder<'_>) -> Decoded<(CoseHeaders, i64)> {
     let count = decoder.map()?.filter(|count| (2..=4).contains(count));
     let count =
         count.ok_or_else(|| Malformed::message("expected two to four protected headers"))?;
-    let (mut headers, mut algorithm) = (CoseHeaders::default(), None);
+    let mut headers = CoseHeaders::default();
+    let mut algorithm = None;
     for _ in 0..count {
         match decoder.i64()? {
             ALG => match decoder.i64()? {
@@ -411,7 +412,8 @@ fn read_claims(decoder: &mut Decoder<'_>) -> Decoded<CoseClaims> {
 
 fn read_proof(kind: i64, decoder: &mut Decoder<'_>) -> Decoded<CoseProof> {
     expect(decoder.array()? == Some(3), "a proof without three fields")?;
-    let (first, second) = (decoder.u64()?, decoder.u64()?);
+    let first = decoder.u64()?;
+    let second = decoder.u64()?;
     let path = read_path(decoder)?;
     expect(!path.is_empty(), "a path without hashes")?;
     match kind {

@@ -145,7 +145,8 @@ pub fn succession<'c>(
     one: &'c Checkpoint,
     other: &'c Checkpoint,
 ) -> Option<(&'c Checkpoint, &'c Checkpoint)> {
-    let (first, second) = (LogName::of(&one.origin), LogName::of(&other.origin));
+    let first = LogName::of(&one.origin);
+    let second = LogName::of(&other.origin);
     let ordered = if first.number < second.number { (one, other) } else { (other, one) };
     (first.name == second.name && first.number != second.number).then_some(ordered)
 }
@@ -185,7 +186,9 @@ pub fn compare_in_history(
 
 /// The error for the log `later`, which does not contain the checkpoint `earlier` of its predecessor.
 pub fn second_history(earlier: &Checkpoint, later: &str) -> Error {
-    let (size, origin, line) = (earlier.size, &earlier.origin, Acceptance::of(later));
+    let size = earlier.size;
+    let origin = &earlier.origin;
+    let line = Acceptance::of(later);
     Error::because(
         Reason::OtherHistory,
         format!(

@@ -36,7 +36,8 @@ pub fn inclusion_root(leaf_hash: &Hash, index: u64, size: u64, path: &[Hash]) ->
     }
     // `position` is the index of the current node and `last` that of the tree's last node, both on
     // the level that the path has reached.
-    let (mut position, mut last) = (index, size - 1);
+    let mut position = index;
+    let mut last = size - 1;
     check_length(path, inclusion_length(index, size))?;
     let mut hash = *leaf_hash;
     for sibling in path {
@@ -88,7 +89,8 @@ pub fn verify_consistency(
         None => return Err(violation("the consistency path is empty")),
     };
     let shift = (old_size - 1).trailing_ones();
-    let (position, last) = ((old_size - 1) >> shift, (new_size - 1) >> shift);
+    let position = (old_size - 1) >> shift;
+    let last = (new_size - 1) >> shift;
     check_length(rest, path_length(position, last))?;
     let (old, new) = climb_both(start, position, last, rest)?;
     if (old != *old_root && !bug!("old_root_not_compared")) || new != *new_root {

@@ -7,7 +7,8 @@ use crate::error::Result;
 
 /// The proof for the leaves at `positions`, which ascend, in the tree of the first `size` leaves.
 pub fn multi_path(source: &impl HashSource, positions: &[u64], size: u64) -> Result<Vec<Hash>> {
-    let (mut path, mut open) = (Vec::new(), vec![(0, size, positions)]);
+    let mut path = Vec::new();
+    let mut open = vec![(0, size, positions)];
     while let Some((start, stop, inside)) = open.pop() {
         if inside.is_empty() {
             path.push(range_root(source, start, stop)?);

@@ -120,11 +120,13 @@ impl Note {
             return Err(violation("the note contains a control character"));
         }
         let end = note.rfind("\n\n").ok_or_else(|| violation("the note has no blank line"))? + 1;
-        let (text, lines) = (&note[..end], &note[end + 1..]);
+        let text = &note[..end];
+        let lines = &note[end + 1..];
         let lines = lines
             .strip_suffix('\n')
             .ok_or_else(|| violation("the note does not end in a signature line"))?;
-        let (mut signatures, mut ignored) = (Vec::new(), Vec::new());
+        let mut signatures = Vec::new();
+        let mut ignored = Vec::new();
         for (place, line) in lines.split('\n').enumerate() {
             if place == NOTE_SIGNATURES_MAX {
                 let detail = format!("the note has more than {NOTE_SIGNATURES_MAX} signatures");

@@ -180,7 +180,8 @@ mod tests {
                     assert!(set.within(seq, end).iter().eq(a.range(seq..end).copied()));
                 }
             }
-            let (mut sum, mut rest) = (set.clone(), set);
+            let mut sum = set.clone();
+            let mut rest = set;
             let other: Positions = b.iter().copied().collect();
             sum.add(&other);
             assert_eq!(sum, a.union(&b).copied().collect());

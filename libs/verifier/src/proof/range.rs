@@ -37,7 +37,8 @@ pub fn range_proof(
         return Err(Error::invalid(detail));
     }
     let mut proof = RangeProof::default();
-    let (mut start, mut stop) = (0, size);
+    let mut start = 0;
+    let mut stop = size;
     while stop - start > 1 {
         let middle = start + left_leaves(stop - start);
         if first < middle {
@@ -47,7 +48,8 @@ pub fn range_proof(
             start = middle;
         }
     }
-    (start, stop) = (0, size);
+    start = 0;
+    stop = size;
     while stop - start > 1 {
         let middle = start + left_leaves(stop - start);
         if end <= middle {
@@ -90,7 +92,8 @@ pub fn verify_range(
             format!("{count} leaves from {first} on are not a valid range in a tree of {size}");
         return Err(violation(detail));
     };
-    let (left_due, right_due) = (left_length(first), right_length(end, size));
+    let left_due = left_length(first);
+    let right_due = right_length(end, size);
     if (proof.left.len(), proof.right.len()) != (left_due, right_due) {
         return Err(violation(format!(
             "the leaves from {first} up to {end} of {size} have {left_due} hashes on their left and \

@@ -90,7 +90,8 @@ impl Replacement {
         if log.number == 1 {
             return Ok(None);
         }
-        let (note, id) = (Note::parse(note)?, key_id());
+        let note = Note::parse(note)?;
+        let id = key_id();
         let line = note.signatures().iter().find(|line| line.name == NAME && line.key_id == id);
         let replacement = match line.map(|line| &line.signature[..]) {
             None => Replacement::Unknown,

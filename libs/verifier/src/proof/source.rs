@@ -94,7 +94,8 @@ pub(super) fn range_root(source: &impl HashSource, start: u64, end: u64) -> Resu
 /// to the largest.
 #[doc(hidden)]
 pub fn fold_peaks(source: &impl HashSource, start: u64, end: u64) -> Result<Hash> {
-    let (mut leaves, mut root) = (end - start, None);
+    let mut leaves = end - start;
+    let mut root = None;
     while leaves > 0 {
         let level = leaves.trailing_zeros();
         leaves -= 1 << level;

@@ -168,7 +168,8 @@ impl Submission {
     /// Checks that the checkpoint continues `last`, the last one that the witness has cosigned for this log. No other
     /// checkpoint of the log may be cosigned between this check and storing the new one.
     pub fn check(&self, last: Option<&Checkpoint>) -> Result<(), Refusal> {
-        let (old_size, next) = (self.old_size, &self.checkpoint);
+        let old_size = self.old_size;
+        let next = &self.checkpoint;
         if old_size > next.size {
             let detail = format!("the log had {old_size} leaves, and now it has {}", next.size);
             return Err(Refusal::Shrunk(violation(detail)));

@@ -89,7 +89,8 @@ impl Figures {
     }
 
     fn tenants(&self, page: &mut Page<'_>) -> fmt::Result {
-        let (access, database) = (&self.app.access, &self.app.engine);
+        let access = &self.app.access;
+        let database = &self.app.engine;
         // If the registry cannot be read, every request fails with that error.
         let Ok(table) = access.registry().table() else { return Ok(()) };
         let all: Vec<_> = table

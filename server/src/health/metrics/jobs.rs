@@ -36,7 +36,8 @@ impl Collector for Figures {
 }
 
 fn witnesses(page: &mut Page<'_>, roster: &Roster) -> fmt::Result {
-    let (all, now) = (roster.load(), Instant::now());
+    let all = roster.load();
+    let now = Instant::now();
     if all.is_empty() {
         return Ok(());
     }

@@ -129,9 +129,11 @@ impl Metrics {
         let about = "Time since the oldest complete verification of a collection";
         let age = metrics.verification_age.clone();
         registry.register("verification_age_seconds", about, age);
-        let (app, config) = (app.clone(), config.clone());
-        let (attesting, backups, followed) =
-            (attesting.clone(), app.backups.clone(), followed.clone());
+        let app = app.clone();
+        let config = config.clone();
+        let attesting = attesting.clone();
+        let backups = app.backups.clone();
+        let followed = followed.clone();
         let engine = engine::Figures { app, config, replicas: replicas.clone() };
         registry.register_collector(Box::new(engine));
         registry.register_collector(Box::new(jobs::Figures { attesting, backups, followed }));

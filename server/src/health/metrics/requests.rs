@@ -47,7 +47,8 @@ impl RequestMetrics {
     /// Counts a request that was answered.
     pub fn count(&self, call: &Call, outcome: Outcome, took: Duration) {
         let series = &self.series[call.kind as usize][call.protocol as usize];
-        let (kind, protocol) = (("kind", call.kind.as_str()), ("protocol", call.protocol.as_str()));
+        let kind = ("kind", call.kind.as_str());
+        let protocol = ("protocol", call.protocol.as_str());
         let labels = [kind, protocol, ("outcome", outcome.as_str())];
         let counter = || self.counts.get_or_create(&labels).clone();
         series.counts[outcome as usize].get_or_init(counter).inc();

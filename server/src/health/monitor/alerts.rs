@@ -248,7 +248,8 @@ impl Figures {
         let now_us = Hosted(running.database()).wall_us();
         let now_s = now_us / 1_000_000;
         let config = running.config.load();
-        let (limits, oldest) = (&config.alerts, report.oldest_check.as_ref());
+        let limits = &config.alerts;
+        let oldest = report.oldest_check.as_ref();
         let backups = running.app.backups.state();
         let complaint = |name: &str| {
             let check = report.checks.get(name).filter(|check| !check.ok);

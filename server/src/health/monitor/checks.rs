@@ -31,9 +31,10 @@ struct Checking(Option<(Instant, Task<Result<String>>)>);
 impl Checks {
     /// Runs all checks at the same time.
     pub async fn run(&mut self, running: &Running) -> Report {
-        let (db, free_bytes_min) =
-            (running.app.db.clone(), running.config.load().alerts.disk_free_bytes_min);
-        let (reader, writer) = (db.clone(), db.clone());
+        let db = running.app.db.clone();
+        let free_bytes_min = running.config.load().alerts.disk_free_bytes_min;
+        let reader = db.clone();
+        let writer = db.clone();
         let (read, write, disk) = tokio::join!(
             self.read.run(move || read(&reader)),
             self.write.run(move || write(writer.database())),
@@ -85,7 +86,8 @@ fn write(database: &Database) -> Result<String> {
 
 /// Reports whether this node has contact with a leader, and how long the last confirmation took.
 fn leader(contact: &Contact) -> Check {
-    let (lost, ended) = (contact.lost(), contact.ended());
+    let lost = contact.lost();
+    let ended = contact.ended();
     let ok = lost.is_zero() && ended.is_none();
     let detail = match ended {
         Some(ended) => ended.detail().to_owned(),

@@ -60,7 +60,8 @@ impl Faults {
         if self.faults.iter().any(|known| place(known) == place(fault)) {
             return;
         }
-        let (file, what) = (fault.file.display(), &fault.what);
+        let file = fault.file.display();
+        let what = &fault.what;
         tracing::error!(%file, offset = fault.offset, block = fault.block, "{what}");
         if self.faults.len() < FAULTS_MAX {
             self.faults.push(fault.clone());
@@ -94,7 +95,8 @@ impl Faults {
         }
         let damages: Vec<Damage> = each().flat_map(|it| Hosted(it).damages()).collect();
         for damage in damages.iter().filter(|damage| !self.damages.contains(damage)) {
-            let (file, what) = (damage.file.display(), &damage.what);
+            let file = damage.file.display();
+            let what = &damage.what;
             match damage.is_repaired {
                 true => {
                     tracing::warn!(%file, "the damaged file was repaired; check the disk and the memory");
@@ -129,7 +131,8 @@ impl Faults {
         let damage = self.damages.iter().find(|damage| !damage.is_repaired);
         let first = self.faults.first().map(|fault| (&fault.file, &fault.what));
         let (file, what) = first.or(damage.map(|damage| (&damage.file, &damage.what)))?;
-        let (file, count) = (file.display(), self.faults.len().max(1));
+        let file = file.display();
+        let count = self.faults.len().max(1);
         Some(format!("{count} faults, the first in {file}: {what}; run blockdb verify"))
     }
 }

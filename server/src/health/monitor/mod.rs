@@ -89,7 +89,8 @@ impl Monitor {
     }
 
     fn figures(&mut self, running: &Running, report: &Report) -> Figures {
-        let (now, counts) = (Instant::now(), running.metrics.counts());
+        let now = Instant::now();
+        let counts = running.metrics.counts();
         self.counts.push_back((now, counts));
         // Keep the newest count that is older than the window. Differences are counted from it.
         while self.counts.get(1).is_some_and(|(at, _)| now.duration_since(*at) >= WINDOW) {
@@ -108,7 +109,8 @@ impl Monitor {
             let raised = report.alerts.iter().find(|raised| raised.alert == *alert);
             let was_raised = before.alerts.iter().any(|raised| raised.alert == *alert);
             running.metrics.alert(*alert, raised.is_some());
-            let (name, severity) = (alert.as_str(), alert.severity().as_str());
+            let name = alert.as_str();
+            let severity = alert.severity().as_str();
             match raised {
                 Some(Raised { detail, .. }) if !was_raised => match alert.severity() {
                     Severity::Critical => tracing::error!(alert = name, severity, "{detail}"),

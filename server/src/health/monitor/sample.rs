@@ -47,8 +47,8 @@ impl Sampler {
     pub async fn take(&mut self, running: &Arc<Running>) {
         let mut verifying = self.verifying.take().unwrap_or_else(|| {
             let records_max = u64::from(running.config.load().health.sample_records);
-            let (databases, mut sampling) =
-                (running.databases(), std::mem::take(&mut self.sampling));
+            let databases = running.databases();
+            let mut sampling = std::mem::take(&mut self.sampling);
             spawn_blocking(move || {
                 let sample = sampling.take(&databases, records_max);
                 let oldest = databases.iter().filter_map(|db| OldestCheck::of(db.database()));
@@ -66,7 +66,8 @@ impl Sampler {
                 return;
             }
         };
-        (self.sampling, self.oldest) = (sampling, oldest);
+        self.sampling = sampling;
+        self.oldest = oldest;
         self.failure = match sample {
             Err(error) => Some(error.to_string()),
             Ok(sample) => {
@@ -167,7 +168,8 @@ mod tests {
     fn a_collection_that_grows_without_a_pause_delays_no_other_and_is_verified_itself() {
         let folder = tempfile::tempdir().unwrap();
         let db = open(&folder);
-        let (busy, quiet) = (create(&db, "aaa", 100), create(&db, "zzz", 60));
+        let busy = create(&db, "aaa", 100);
+        let quiet = create(&db, "zzz", 60);
         let mut sampling = Sampling::default();
         // `aaa` gets more blocks than are verified in the same time.
         let mut end = 100;
@@ -231,7 +233,8 @@ mod tests {
 
     #[test]
     fn a_pass_does_not_end_while_the_archive_is_away() {
-        let (folder, stores) = (tempfile::tempdir().unwrap(), MemoryStores::default());
+        let folder = tempfile::tempdir().unwrap();
+        let stores = MemoryStores::default();
         let settings =
             ArchiveSettings { place: "s3://old".into(), after: "0s".into(), ..Default::default() };
         let tuning = Tuning { ledger_segment_bytes: 4 << 10, ..Tuning::for_memory(4 << 20) };

@@ -156,7 +156,8 @@ pub fn components() -> Value {
 
 /// Carries out `act` and returns the list of the changed objects. Only requests for a list can ask for a page.
 async fn manage(call: &Call, act: AccessRequest) -> Answer {
-    let (part, cursor) = (Part::of(call)?, call.query("cursor"));
+    let part = Part::of(call)?;
+    let cursor = call.query("cursor");
     let list = move |app: &App| {
         let last = cursor.as_deref().map(cursors::read).transpose()?;
         let mut answer = app.manage_access(&act)?;

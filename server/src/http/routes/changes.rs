@@ -90,14 +90,16 @@ struct Asked {
 }
 
 async fn changes(call: Call) -> Answer {
-    let (name, after) = (call.path("collection"), call.place("after")?);
+    let name = call.path("collection");
+    let after = call.place("after")?;
     let given = call.filter("filter")?;
     if call.accepts(EVENTS) {
         call.refuse(&["until", "limit", "cursor"], NOT_OF_EVENTS)?;
         let scope = Scope::Collection(name.clone());
         let named = (after != LogBound::Open).then(|| after.to_string());
         return feed::follow(call, scope, named, move |app, begins| {
-            let (collection, after) = (app.db.collection(&name), LogBound::parse(begins)?);
+            let collection = app.db.collection(&name);
+            let after = LogBound::parse(begins)?;
             match given {
                 Some(filter) => collection.watch_matching(after, filter),
                 None => collection.watch(after),
@@ -123,7 +125,8 @@ async fn changes(call: Call) -> Answer {
         })
         .await;
     }
-    let (limit, cursor) = (call.page_limit()?, call.query("cursor"));
+    let limit = call.page_limit()?;
+    let cursor = call.query("cursor");
     let (records, next_cursor) =
         call.run(move |app| asked.page(app, limit, cursor.as_deref())).await?;
     Ok(json_text(page("records", array(records), next_cursor.as_deref())))
@@ -147,7 +150,8 @@ impl Asked {
         let query = query_hash(scope.as_bytes(), &filter, &Sort::default());
         let filter = filter.with_event_time(info.settings.event_time()?.as_ref());
         // A cursor contains the end of the log for the first page.
-        let (mut end_seq, mut after) = (info.size, self.after);
+        let mut end_seq = info.size;
+        let mut after = self.after;
         if let Some(cursor) = cursor {
             let cursor = Cursor::decode(cursor).map_err(|error| match LogBound::parse(cursor) {
                 Ok(_) => Error::invalid(
@@ -160,7 +164,9 @@ impl Asked {
         }
         let mut records = self.records(app, after, end_seq)?;
         let mut shown = Vec::new();
-        let (mut looked_at, mut bytes, mut last_seq) = (0, 0, 0);
+        let mut looked_at = 0;
+        let mut bytes = 0;
+        let mut last_seq = 0;
         while (shown.len() as u64) < limit && looked_at < LOOKED_AT_MAX && bytes < PAGE_BYTES_MAX {
             let Some(record) = records.next().transpose()? else { return Ok((shown, None)) };
             (looked_at, last_seq) = (looked_at + 1, record.seq);
@@ -225,7 +231,9 @@ async fn all_changes(call: Call) -> Answer {
     let (events, next_cursor) = call
         .run(move |app| {
             let mut events = app.db.changes(&prefix, cursor.as_deref())?;
-            let (mut found, mut bytes, mut last) = (Vec::new(), 0, None);
+            let mut found = Vec::new();
+            let mut bytes = 0;
+            let mut last = None;
             while (found.len() as u64) < limit && bytes < PAGE_BYTES_MAX {
                 let Some(event) = events.next().transpose()? else { return Ok((found, None)) };
                 bytes += event.record.document.len_bytes();

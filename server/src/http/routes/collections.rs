@@ -119,7 +119,8 @@ fn read_options(asked: &Object) -> Result<(String, CollectionOptions)> {
                 }
             }
             ("name" | "schema" | "if_not_exists" | "indexes", other) => {
-                let (wanted, found) = (wanted(field), other.type_name());
+                let wanted = wanted(field);
+                let found = other.type_name();
                 return Err(Error::invalid(format!("{field} must be {wanted}, found {found}")));
             }
             _ => options = options.set(field, value.clone()),

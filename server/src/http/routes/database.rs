@@ -123,7 +123,8 @@ pub async fn verify(mut call: Call, options: VerifyOptions) -> Answer {
     let body = call.text().await?;
     let stop = StopWhenDropped::default();
     let progress = Arc::new(Progress::default());
-    let (stopped, shown) = (stop.0.clone(), progress.clone());
+    let stopped = stop.0.clone();
+    let shown = progress.clone();
     let verify = move |app: &App| {
         // Checking thousands of keys takes longer than other requests may wait.
         let asked: Asked = if body.is_empty() { Asked::default() } else { parse(&body)? };

@@ -135,7 +135,8 @@ impl Request {
 }
 
 async fn make_evidence(mut call: Call) -> Answer {
-    let (body, name) = (call.text().await?, call.path("collection"));
+    let body = call.text().await?;
+    let name = call.path("collection");
     let (mut selection, keys, is_period) = call
         .convert(body.len(), move || {
             let Request { period, keys, query } = Request::read(&body)?;

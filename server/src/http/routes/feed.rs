@@ -224,7 +224,8 @@ impl Source {
 
     /// Encodes an event. The text is empty if its record was erased since, and has no receipt.
     fn text(&self, app: &App, event: &Event) -> Result<String> {
-        let (id, record) = (&event.cursor, &event.record);
+        let id = &event.cursor;
+        let record = &event.record;
         let mut data = record.to_json();
         if self.with_receipts {
             let Some(receipt) = app.receipt(record)? else { return Ok(String::new()) };

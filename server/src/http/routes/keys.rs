@@ -18,7 +18,8 @@ pub async fn get_many(call: Call, name: String, keys: Vec<String>) -> Answer {
     let others = ["prefix", "start", "end", "reverse", "as_of", "as_of_seq"];
     call.refuse(&others, "cannot be combined with a key")?;
     if keys.len() > PAGE_RECORDS_MAX {
-        let (found, max) = (keys.len() as u64, PAGE_RECORDS_MAX as u64);
+        let found = keys.len() as u64;
+        let max = PAGE_RECORDS_MAX as u64;
         return Err(Error::too_large("the number of keys in a request", found, max).into());
     }
     if call.accepts(NDJSON) {

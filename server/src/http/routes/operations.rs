@@ -26,7 +26,8 @@ pub fn routes(others: &[Route]) -> Vec<Route> {
         others.iter().any(|route| route.method == method && *route.path == *path)
     };
     let offered = ALL.iter().filter_map(|offer| {
-        let (generic, http) = (offer.generic?, offer.facts.http?);
+        let generic = offer.generic?;
+        let http = offer.facts.http?;
         let (method, path) = http.split_once(' ')?;
         let path = format!("/v1{path}");
         (!is_served(method, &path)).then(|| route(offer, generic, method, path))

@@ -46,7 +46,8 @@ pub fn routes() -> Vec<Route> {
 }
 
 async fn checkpoint(call: Call) -> Answer {
-    let (name, is_head) = (call.path("collection"), call.is_head);
+    let name = call.path("collection");
+    let is_head = call.is_head;
     let note = call.run(move |app| {
         let engine = app.reach("checkpoint", &name)?;
         let end = Hosted(engine).collection(&name)?.end_seq;
@@ -62,7 +63,8 @@ async fn checkpoint(call: Call) -> Answer {
 
 /// The receipt of a record.
 pub async fn receipt(call: Call) -> Answer {
-    let (name, key) = (call.path("collection"), call.path("key"));
+    let name = call.path("collection");
+    let key = call.path("key");
     let media = if call.accepts(RECEIPT_MEDIA_TYPE) {
         RECEIPT_MEDIA_TYPE
     } else {
@@ -70,7 +72,8 @@ pub async fn receipt(call: Call) -> Answer {
     };
     if call.is_head {
         // Creating a receipt may seal a block, and HEAD must not write.
-        let (wanted, revision) = (key.clone(), call.number("revision")?);
+        let wanted = key.clone();
+        let revision = call.number("revision")?;
         let found = call.run(move |app| match revision {
             Some(revision) => app.db.collection(&name).get_revision(&key, revision),
             None => app.db.collection(&name).get(&key),

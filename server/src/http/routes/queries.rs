@@ -193,7 +193,8 @@ async fn count_records(mut call: Call) -> Answer {
     let count = move |app: &App| {
         let Count { filter: raw, as_of, as_of_seq, all_revisions } = parse(&body)?;
         let as_of = LogBound::moment(as_of.as_deref(), as_of_seq)?;
-        let (find, tally) = (app.db.collection(&name).find(filter(raw)?)?, Tally::default());
+        let find = app.db.collection(&name).find(filter(raw)?)?;
+        let tally = Tally::default();
         let count = find.as_of(as_of).all_revisions(all_revisions).tallying(&tally).count()?;
         Ok(with_left_out(json!({ "count": count }).to_string(), &tally))
     };

@@ -159,7 +159,8 @@ async fn insert(mut call: Call) -> Answer {
         return import::insert_lines(call).await;
     }
     call.refuse(&["on_error", "batch"], "needs the Content-Type application/x-ndjson")?;
-    let (text, request) = (call.text().await?, call.request_id()?);
+    let text = call.text().await?;
+    let request = call.request_id()?;
     let record = call
         .insert(&call.path("collection"), move || Ok(Insert { item: read_item(&text)?, request }))
         .await?;
@@ -167,8 +168,10 @@ async fn insert(mut call: Call) -> Answer {
 }
 
 async fn get(call: Call) -> Answer {
-    let (name, key) = (call.path("collection"), call.path("key"));
-    let (revision, collection) = (call.number("revision")?, name.clone());
+    let name = call.path("collection");
+    let key = call.path("key");
+    let revision = call.number("revision")?;
+    let collection = name.clone();
     let as_of = call.moment()?;
     if as_of != LogBound::Open {
         call.refuse(&["revision"], "cannot be combined with a moment")?;
@@ -190,9 +193,12 @@ async fn get(call: Call) -> Answer {
 
 async fn put(mut call: Call) -> Answer {
     let text = call.text().await?;
-    let (matches, none_matches) = (call.header_list(&IF_MATCH)?, call.header_list(&IF_NONE_MATCH)?);
+    let matches = call.header_list(&IF_MATCH)?;
+    let none_matches = call.header_list(&IF_NONE_MATCH)?;
     let expected = tags::expected(matches.as_deref(), none_matches.as_deref())?;
-    let (name, key, id) = (call.path("collection"), call.path("key"), call.request_id()?);
+    let name = call.path("collection");
+    let key = call.path("key");
+    let id = call.request_id()?;
     let as_is = call.flag("as_is")?;
     let record = call
         .run(move |app| {
@@ -227,7 +233,8 @@ fn refuse_wrapper(body: &Object, key: &str) -> Result<()> {
 }
 
 async fn history(call: Call) -> Answer {
-    let (name, key) = (call.path("collection"), call.path("key"));
+    let name = call.path("collection");
+    let key = call.path("key");
     let revisions = move |app: &App, cursor: Option<&str>| {
         let revisions = app.revisions(&name, &key, cursor)?;
         match cursor.is_none() && revisions.is_empty() {
@@ -243,7 +250,8 @@ async fn history(call: Call) -> Answer {
         })
         .await;
     }
-    let (part, cursor) = (Part::of(&call)?, call.query("cursor"));
+    let part = Part::of(&call)?;
+    let cursor = call.query("cursor");
     let history = move |app: &App| {
         let mut revisions = revisions(app, cursor.as_deref())?;
         Ok(std::iter::from_fn(move || {
@@ -264,10 +272,12 @@ async fn scan(call: Call) -> Answer {
     if !keys.is_empty() {
         return keys::get_many(call, name, keys).await;
     }
-    let (prefix, reverse) = (call.query("prefix").unwrap_or_default(), call.flag("reverse")?);
+    let prefix = call.query("prefix").unwrap_or_default();
+    let reverse = call.flag("reverse")?;
     let (start, end) = (call.query("start"), call.query("end"));
     if call.accepts(NDJSON) {
-        let (limit, range) = (call.line_limit()?, KeyRange::between(&prefix, start, end, reverse));
+        let limit = call.line_limit()?;
+        let range = KeyRange::between(&prefix, start, end, reverse);
         let uncovered = Uncovered::at(&call, as_of).await?;
         let lines = stream::lines(&call, move |app| {
             let scan = app.db.collection(&name).scan_range(range).as_of(as_of);
@@ -276,7 +286,8 @@ async fn scan(call: Call) -> Answer {
         });
         return uncovered.add_to(lines.await);
     }
-    let (limit, cursor) = (call.page_limit()?, call.query("cursor"));
+    let limit = call.page_limit()?;
+    let cursor = call.query("cursor");
     let mut bounds = Object::new();
     let given = [("$prefix", Some(prefix).filter(|prefix| !prefix.is_empty()))];
     for (operator, bound) in given.into_iter().chain([("$gte", start), ("$lt", end)]) {
@@ -304,7 +315,8 @@ async fn scan(call: Call) -> Answer {
 
 /// The response to a write: 201 with a location for a new key, otherwise 200.
 async fn written(call: &Call, record: Record) -> Answer {
-    let (engine, length) = (call.app.engine.clone(), record.document.len_bytes());
+    let engine = call.app.engine.clone();
+    let length = record.document.len_bytes();
     let show = move || {
         let answer = shown(&record, version::of_written(&engine, &record));
         if record.revision == 1 { created(&place_of(&record), answer) } else { answer }

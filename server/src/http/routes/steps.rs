@@ -213,7 +213,8 @@ impl Step {
 
 /// The first `limit` records, or fewer if they are large, and whether there are more.
 fn some(mut records: Records, limit: u64) -> Result<String> {
-    let (mut shown, mut bytes) = (Vec::new(), 0);
+    let mut shown = Vec::new();
+    let mut bytes = 0;
     while (shown.len() as u64) < limit && bytes < PAGE_BYTES_MAX {
         let Some(record) = records.next().transpose()? else { break };
         bytes += record.document.len_bytes();

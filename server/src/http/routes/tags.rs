@@ -237,7 +237,8 @@ mod tests {
     #[test]
     fn a_weak_tag_counts_for_if_none_match_alone() {
         let weak = format!("W/{}, \"3\"", tag_of(&version()));
-        let (exact, number) = (Known::Version(version()), Known::Revision(3));
+        let exact = Known::Version(version());
+        let number = Known::Revision(3);
         assert_eq!(expected(Some(&weak), None).unwrap(), Expected::OneOf(vec![number]));
         assert_eq!(expected(None, Some(&weak)).unwrap(), Expected::NoneOf(vec![exact, number]));
     }

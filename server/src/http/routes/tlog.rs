@@ -76,7 +76,8 @@ async fn entries(call: Call) -> Answer {
 }
 
 async fn file(call: Call, folder: &str) -> Answer {
-    let (path, number) = (call.path("collection"), call.path("tile"));
+    let path = call.path("collection");
+    let number = call.path("tile");
     let file = TilePath::parse(&format!("tile/{folder}/{number}"))?;
     let (bytes, is_log) = call
         .run(move |app| {

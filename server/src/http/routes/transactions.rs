@@ -210,7 +210,8 @@ fn options(call: &Call) -> Result<TransactionOptions> {
 }
 
 async fn transact(mut call: Call) -> Answer {
-    let (options, id) = (options(&call)?, call.request_id()?);
+    let options = options(&call)?;
+    let id = call.request_id()?;
     let body = call.text().await?;
     stream::json(&call, move |app| {
         let list = OperationList::from_json(&body)?.holding_at_most(ANSWER_BYTES_MAX);
@@ -218,7 +219,8 @@ async fn transact(mut call: Call) -> Answer {
             Some(id) => app.db.run_once(&list, options, &id)?,
             None => app.db.run(&list, options)?,
         };
-        let (transaction, timestamp) = (json!(done.transaction), json!(done.timestamp));
+        let transaction = json!(done.transaction);
+        let timestamp = json!(done.timestamp);
         let begin =
             format!("{{\"transaction\":{transaction},\"timestamp\":{timestamp},\"results\":");
         let app = app.clone();
@@ -253,7 +255,8 @@ async fn state(call: Call) -> Answer {
 }
 
 async fn operate(mut call: Call) -> Answer {
-    let (id, body) = (call.path("id"), call.text().await?);
+    let id = call.path("id");
+    let body = call.text().await?;
     stream::json(&call, move |app| {
         // Read all operations before the first one is carried out.
         let raw: Vec<&RawValue> = parse(&body)?;

@@ -137,8 +137,11 @@ impl Backups {
                 None
             }
         };
-        let (settings, made, failed) = (settings.clone(), state.made, state.failed);
-        let (since_us, due_us) = (now_us.max(1), now_us);
+        let settings = settings.clone();
+        let made = state.made;
+        let failed = state.failed;
+        let since_us = now_us.max(1);
+        let due_us = now_us;
         *state = State { settings, since_us, due_us, made, failed, ..State::default() };
         self.plan.store(plan.map(Arc::new));
     }
@@ -276,7 +279,8 @@ impl Backups {
     /// can hang, so the start does not wait for this.
     async fn warn_if_local(&self, database: &Database) {
         let Some(State { settings, .. }) = self.state() else { return };
-        let (place, dir) = (settings.place.clone(), Hosted(database).dir().to_owned());
+        let place = settings.place.clone();
+        let dir = Hosted(database).dir().to_owned();
         let is_local = spawn_blocking(move || is_next_to(&place, &dir)).await.ok();
         let mut state = self.lock();
         if is_local == Some(true) && state.is_local != is_local {
@@ -379,7 +383,9 @@ impl State {
                 self.began_us = Some(began_us);
                 self.lacks.clone_from(&plan.without);
                 self.note_last(plan, Some(time_us), now_us);
-                (self.failure, self.again_us, self.pause) = (None, 0, None);
+                self.failure = None;
+                self.again_us = 0;
+                self.pause = None;
                 self.made += 1;
                 Ok(report)
             }

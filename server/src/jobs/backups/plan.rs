@@ -104,8 +104,8 @@ impl Plan {
     /// Backups in `place`, as if it were a bucket.
     #[cfg(test)]
     pub fn for_test(place: Place, copy: std::path::PathBuf) -> Plan {
-        let (schedule, keep) =
-            (Schedule::Every(3_600_000_000), Keep { last: 1000, ..Keep::default() });
+        let schedule = Schedule::Every(3_600_000_000);
+        let keep = Keep { last: 1000, ..Keep::default() };
         let target = Target::Bucket { place, options: PlaceOptions::default(), copy };
         Plan { schedule, without: Vec::new(), keep, target, take_over: String::new() }
     }
@@ -121,7 +121,8 @@ impl Plan {
         match &self.target {
             Target::Folder(dir) => {
                 self.check_folder(database, dir).await?;
-                let (database, dir) = (database.clone(), dir.clone());
+                let database = database.clone();
+                let dir = dir.clone();
                 let read = move || {
                     Ok((database.backups().times(&dir)?, database.backups().missing_groups(&dir)?))
                 };
@@ -130,7 +131,8 @@ impl Plan {
             }
             Target::Bucket { place, copy, .. } => {
                 let Some(list) = self.own_list(database, place).await? else { return Ok(None) };
-                let (copy, last) = (copy.clone(), list.copy);
+                let copy = copy.clone();
+                let last = list.copy;
                 blocking(move || remove_replaced(&copy, &last)).await?;
                 Ok(Some((list.time_us, list.lacks)))
             }
@@ -181,8 +183,10 @@ impl Plan {
         place: &Place,
         options: PlaceOptions,
     ) -> Result<(BackupReport, i64)> {
-        let (database, address) = (database.clone(), place.to_string());
-        let (keep, without) = (self.keep, self.without.clone());
+        let database = database.clone();
+        let address = place.to_string();
+        let keep = self.keep;
+        let without = self.without.clone();
         blocking(move || {
             let bucket = BlockingBucket::open(&address, &options)?;
             bucket.store(&database, &keep, &without)
@@ -213,7 +217,8 @@ impl Plan {
             // The second round knows nothing and reads all files, so it is the last one.
             let Some(sums) = blocking(move || checked.update(&dir)).await? else { continue };
             let incarnation = database.incarnation();
-            let (folder, database) = (current.as_path(), database_id.as_str());
+            let folder = current.as_path();
+            let database = database_id.as_str();
             let source = Source { folder, sums: &sums, copy: id, database, incarnation, time_us };
             let done = backup::store(place, source, &self.without).await;
             let is_damaged = done.as_ref().is_err_and(|error| error.code() == Code::Corrupt);
@@ -248,7 +253,8 @@ impl Plan {
     }
 
     async fn check_folder(&self, database: &Arc<Database>, dir: &Path) -> Result<()> {
-        let (reader, dir) = (database.clone(), dir.to_owned());
+        let reader = database.clone();
+        let dir = dir.to_owned();
         let owner = blocking(move || match reader.backups().incarnation_in(&dir) {
             Ok(Some(owner)) => Ok(Some(owner)),
             // Damage can hide the owner.
@@ -259,7 +265,9 @@ impl Plan {
 
     async fn back_up(&self, database: &Arc<Database>, dir: &Path) -> Result<(BackupReport, i64)> {
         self.check_folder(database, dir).await?;
-        let (database, dir, keep) = (database.clone(), dir.to_owned(), self.keep);
+        let database = database.clone();
+        let dir = dir.to_owned();
+        let keep = self.keep;
         let without = self.without.clone();
         blocking(move || {
             let report = database.backups().write(&dir, &keep, &without)?;
@@ -278,7 +286,8 @@ async fn prepare(
     last: Option<List>,
     known: Option<Sums>,
 ) -> Result<Sums> {
-    let (current, incoming) = (copy.join(CURRENT), copy.join(INCOMING));
+    let current = copy.join(CURRENT);
+    let incoming = copy.join(INCOMING);
     blocking(move || remove(&incoming)).await?;
     let check = |sums: Sums| {
         let dir = current.clone();

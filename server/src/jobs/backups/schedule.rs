@@ -28,7 +28,8 @@ impl Schedule {
             ))
         };
         let mut words = text.split_whitespace();
-        let (first, zone) = (words.next().unwrap_or_default(), words.next());
+        let first = words.next().unwrap_or_default();
+        let zone = words.next();
         if words.next().is_some() {
             return Err(refuse("it has too many parts"));
         }

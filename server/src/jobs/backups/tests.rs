@@ -63,7 +63,8 @@ impl Setup {
 
     /// Restores the backup in the folder `fetched`.
     fn restored_from(&self, fetched: &Path, name: &str, time_us: Option<i64>) -> BTreeSet<String> {
-        let (options, to) = (Options::new(), self.path(name));
+        let options = Options::new();
+        let to = self.path(name);
         match time_us {
             None => options.restore(fetched, &to, &[]).unwrap(),
             Some(time_us) => {
@@ -98,7 +99,8 @@ fn set(keys: &[&str]) -> BTreeSet<String> {
 
 #[tokio::test]
 async fn a_backup_in_a_bucket_is_restored_in_each_state_and_loses_erased_documents() {
-    let (setup, mut stored) = (Setup::new(), Stored::default());
+    let setup = Setup::new();
+    let mut stored = Stored::default();
     let plan = setup.plan("copy");
     setup.add("a");
     setup.add("b");
@@ -146,7 +148,8 @@ async fn advance<T>(mut future: Pin<&mut impl Future<Output = T>>, steps: u32) -
 
 #[test]
 fn a_backup_that_is_killed_at_any_moment_leaves_a_whole_one() {
-    let (setup, mut stored) = (Setup::new(), Stored::default());
+    let setup = Setup::new();
+    let mut stored = Stored::default();
     let plan = setup.plan("copy");
     setup.add("first");
     finish(setup.back_up(&plan, &mut stored)).unwrap();
@@ -165,8 +168,10 @@ fn a_backup_that_is_killed_at_any_moment_leaves_a_whole_one() {
 
 #[test]
 fn a_restore_continues_with_the_next_backup_if_that_one_replaces_the_first() {
-    let (setup, mut stored) = (Setup::new(), Stored::default());
-    let (plan, place) = (setup.plan("copy"), setup.place());
+    let setup = Setup::new();
+    let mut stored = Stored::default();
+    let plan = setup.plan("copy");
+    let place = setup.place();
     setup.add("first");
     finish(setup.back_up(&plan, &mut stored)).unwrap();
     for (round, steps) in [1, 2, 3, 4, 6, 9].into_iter().enumerate() {
@@ -188,7 +193,8 @@ fn a_restore_continues_with_the_next_backup_if_that_one_replaces_the_first() {
 #[tokio::test]
 async fn another_node_takes_over_with_all_states_and_a_running_one_is_not_disturbed() {
     let setup = Setup::new();
-    let (one, other) = (setup.plan("one"), setup.plan("other"));
+    let one = setup.plan("one");
+    let other = setup.plan("other");
     setup.add("a");
     let first_us = setup.back_up(&one, &mut Stored::default()).await.unwrap();
     setup.add("b");
@@ -211,7 +217,8 @@ async fn another_node_takes_over_with_all_states_and_a_running_one_is_not_distur
 
 #[tokio::test]
 async fn parts_that_the_bucket_has_deleted_are_stored_again() {
-    let (setup, mut stored) = (Setup::new(), Stored::default());
+    let setup = Setup::new();
+    let mut stored = Stored::default();
     let plan = setup.plan("copy");
     setup.add("a");
     setup.back_up(&plan, &mut stored).await.unwrap();
@@ -270,7 +277,8 @@ async fn a_backup_uses_the_parts_that_an_interrupted_one_has_sent() {
 
 #[tokio::test]
 async fn backups_of_another_database_do_not_count() {
-    let (setup, other) = (Setup::new(), Setup::new());
+    let setup = Setup::new();
+    let other = Setup::new();
     setup.back_up(&setup.plan("copy"), &mut Stored::default()).await.unwrap();
     // A configuration that was copied to another server.
     let plan = Plan::for_test(setup.place(), other.path("copy"));
@@ -297,7 +305,8 @@ async fn storage_that_fails_is_reported_and_used_again_when_it_returns() {
     };
     // A file with the name of the folder.
     std::fs::write(&folder, "").unwrap();
-    let (backups, database) = (Backups::default(), setup.db.database().clone());
+    let backups = Backups::default();
+    let database = setup.db.database().clone();
     let now_us = || database.shard.env.host.clock.wall_us();
     backups.configure(&settings, now_us());
     backups.run_if_due(&database, 0).await;
@@ -327,7 +336,8 @@ async fn storage_that_fails_is_reported_and_used_again_when_it_returns() {
 
 #[tokio::test]
 async fn a_backup_does_not_count_for_a_place_that_was_set_meanwhile() {
-    let (setup, backups) = (Setup::new(), Backups::default());
+    let setup = Setup::new();
+    let backups = Backups::default();
     let settings = |name: &str| BackupSettings {
         place: setup.path(name).to_str().unwrap().to_owned(),
         ..BackupSettings::default()
@@ -342,8 +352,10 @@ async fn a_backup_does_not_count_for_a_place_that_was_set_meanwhile() {
 
 #[test]
 fn a_log_that_a_wrong_clock_has_dated_neither_ends_the_backups_nor_repeats_them_at_once() {
-    let (setup, hour_us) = (Setup::new(), 3_600_000_000);
-    let (plan, now_us) = (setup.plan("copy"), 500_000 * hour_us);
+    let setup = Setup::new();
+    let hour_us = 3_600_000_000;
+    let plan = setup.plan("copy");
+    let now_us = 500_000 * hour_us;
     for log_us in [now_us + 9_000 * hour_us, now_us - 9_000 * hour_us] {
         let mut state = State { due_us: now_us, ..State::default() };
         state.note_last(&plan, Some(log_us), now_us);

@@ -194,7 +194,8 @@ impl Asked {
         if let Some(refusal) = self.refusal(|failure| failure.is_final) {
             return Some(refusal);
         }
-        let (logs, name) = (self.logs(), self.name());
+        let logs = self.logs();
+        let name = self.name();
         let failures = logs.values().filter_map(|log| log.failure.as_ref());
         let Failure { collection, why, since, .. } = failures.min_by_key(|one| one.since)?;
         let seconds = overdue_s(*since, now, SILENCE_MAX)?;
@@ -247,7 +248,8 @@ mod tests {
     #[test]
     fn a_refusal_is_named_at_once_until_the_log_is_accepted_or_dropped() {
         let asked = Asked::new(Address::parse(WITNESS).unwrap());
-        let (now, refusal) = (Instant::now(), Error::new(Code::PermissionDenied, "unknown log"));
+        let now = Instant::now();
+        let refusal = Error::new(Code::PermissionDenied, "unknown log");
         asked.note_failure(ORDERS, "orders", signed(5), &refusal, now);
         asked.note_failure(EVENTS, "events", signed(5), &refusal, now);
         let complaint = asked.complaint(now).unwrap();

@@ -102,7 +102,8 @@ impl Job for Cosigning {
 }
 
 async fn refreshed(witnesses: &Arc<Witnesses>, db: &Db, mut targets: Targets) -> Targets {
-    let (db, witnesses) = (db.clone(), witnesses.clone());
+    let db = db.clone();
+    let witnesses = witnesses.clone();
     let refreshed = spawn_blocking(move || {
         targets.refresh(&db, &witnesses.all);
         targets
@@ -128,9 +129,11 @@ struct Question {
 
 /// Begins to ask the witnesses that have not cosigned the newest checkpoint of a collection.
 fn ask_all(witnesses: &Arc<Witnesses>, db: &Db, targets: &mut Targets, requests: &mut JoinSet<()>) {
-    let (all, now) = (&witnesses.all, Instant::now());
+    let all = &witnesses.all;
+    let now = Instant::now();
     for (id, target) in &mut targets.all {
-        let (id, signed) = (*id, target.signed);
+        let id = *id;
+        let signed = target.signed;
         let Some(note) = &target.note else { continue };
         let cosigned = all.iter().filter(|witness| witness.has_cosigned(id, signed)).count();
         if cosigned == all.len() {
@@ -144,7 +147,8 @@ fn ask_all(witnesses: &Arc<Witnesses>, db: &Db, targets: &mut Targets, requests:
             continue;
         }
         for witness in due {
-            let (request, collection) = (witness.begin(id), db.collection(&target.name));
+            let request = witness.begin(id);
+            let collection = db.collection(&target.name);
             let question = Question { request, collection, id, signed, note: note.clone() };
             requests.spawn(ask(witnesses.clone(), question));
         }
@@ -172,7 +176,8 @@ async fn ask(witnesses: Arc<Witnesses>, question: Question) {
         note.put(line)?;
         Ok(note.to_string())
     });
-    let (name, collection_name) = (witness.name(), collection.name().to_owned());
+    let name = witness.name();
+    let collection_name = collection.name().to_owned();
     let text = match cosigned {
         Ok(text) => text,
         Err(error) => {

@@ -49,7 +49,8 @@ pub struct SourceState {
 impl SourceState {
     /// The text of the alert `source`, if it is raised.
     pub fn complaint(&self, limits: &Thresholds) -> Option<String> {
-        let (name, retained_mb) = (&self.name, self.retained_bytes.unwrap_or(0) >> 20);
+        let name = &self.name;
+        let retained_mb = self.retained_bytes.unwrap_or(0) >> 20;
         // A first copy takes as long as the tables are large, so only the WAL that it retains is limited.
         let delay_s = self.delay_seconds.filter(|_| self.state != "copying").unwrap_or(0.0);
         let late_s = delay_s.max(self.stalled.as_secs_f64());

@@ -124,7 +124,8 @@ impl<'a> Job<'a> {
     /// Runs the follower until it fails or is not wanted any more.
     async fn attempt(&mut self, db: Db, is_wanted: impl Fn() -> bool) -> Result<()> {
         let stop = StopWhenDropped::default();
-        let (settings, progress) = (self.settings.clone(), self.progress.clone());
+        let settings = self.settings.clone();
+        let progress = self.progress.clone();
         let flag = stop.0.clone();
         let follower = spawn_blocking(move || follow(&db, &settings, &progress, &flag));
         loop {

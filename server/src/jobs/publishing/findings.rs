@@ -80,7 +80,8 @@ impl Standing<Findings> {
     /// Notes a failure.
     pub fn note_failure(&self, collection: &str, error: &Error) {
         self.count_failure();
-        let (mut findings, why) = (self.findings(), error.detail().to_owned());
+        let mut findings = self.findings();
+        let why = error.detail().to_owned();
         if error.code() == Code::IntegrityViolation {
             findings.contradictions.insert(collection.to_owned(), why.clone());
         }
@@ -112,7 +113,8 @@ mod tests {
 
     #[test]
     fn missing_copies_are_reported_after_a_minute_and_another_history_at_once_and_for_good() {
-        let (standing, begin) = (Standing::<Findings>::default(), Instant::now());
+        let standing = Standing::<Findings>::default();
+        let begin = Instant::now();
         standing.begin(Some("s3://audit".to_owned()));
         standing.note_waiting(begin);
         standing.note_failure("orders", &Error::new(Code::Unavailable, "no route"));

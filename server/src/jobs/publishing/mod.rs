@@ -168,7 +168,8 @@ async fn send(db: Db, place: &Place, name: &str, signed: Signed) -> Result<bool>
 
 /// How the log of the collection `name` differs from a checkpoint that was published; `None` if it contains it.
 async fn contradiction(db: Db, name: &str, published: &Checkpoint) -> Result<Option<String>> {
-    let (name, published) = (name.to_owned(), published.clone());
+    let name = name.to_owned();
+    let published = published.clone();
     let compare = move || Hosted(db.database()).contradiction(&name, &published);
     blocking("comparing a checkpoint", compare).await
 }

@@ -35,7 +35,8 @@ struct Failure {
 impl Standing<Findings> {
     /// Notes whether the settings can be used. Logs each cause once.
     pub(super) fn note_settings(&self, error: Option<&Error>) {
-        let (mut findings, why) = (self.findings(), error.map(|error| error.detail().to_owned()));
+        let mut findings = self.findings();
+        let why = error.map(|error| error.detail().to_owned());
         if let Some(error) = error.filter(|_| findings.unusable != why) {
             tracing::error!(%error, "no time stamps are requested");
         }
@@ -89,7 +90,8 @@ mod tests {
 
     #[test]
     fn time_stamps_that_fail_or_are_overdue_are_reported_until_a_round_succeeds() {
-        let (standing, begin) = (Standing::<Findings>::default(), Instant::now());
+        let standing = Standing::<Findings>::default();
+        let begin = Instant::now();
         let after = |seconds| begin + Duration::from_secs(seconds);
         standing.begin_round(begin, Duration::from_secs(60));
         assert_eq!(standing.complaint(after(90)), None);

@@ -164,7 +164,8 @@ async fn round(
         let live: HashSet<CollectionId> = views.iter().map(|view| view.id).collect();
         known.retain(|id, _| live.contains(id));
         let signed = views.iter().filter_map(|view| {
-            let (id, size) = (&view.id, view.signed?.size);
+            let id = &view.id;
+            let size = view.signed?.size;
             let is_settled = |known: &Known| {
                 known.size == size || known.stamped_at.is_some_and(|at| at.elapsed() < interval)
             };
@@ -197,7 +198,8 @@ async fn stamp_newest(
     name: &str,
     is_first: bool,
 ) -> Result<Option<u64>> {
-    let (db, collection) = (group.db.clone(), name.to_owned());
+    let db = group.db.clone();
+    let collection = name.to_owned();
     let authority = is_first.then(|| asked.authority.clone());
     let newest = blocking("keeping a time stamp", move || {
         if let Some(authority) = authority {
@@ -218,7 +220,8 @@ async fn stamp_newest(
     group.timestamping.note_time(difference(&asked.name, time, Timestamp::from_micros(now_us)));
 
     let line = timestamp_line(&asked.name, token)?;
-    let (db, name) = (group.db.clone(), name.to_owned());
+    let db = group.db.clone();
+    let name = name.to_owned();
     let (_, witnesses_min) = cosigning::settings::read(&group.config.load().witness)?;
     blocking("keeping a time stamp", move || {
         db.database().timestamps().keep(&name, note.text(), &line)?;

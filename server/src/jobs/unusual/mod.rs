@@ -71,7 +71,8 @@ struct Totals {
 pub async fn run(running: Arc<Running>) {
     let now_s = || Hosted(running.database()).wall_us().div_euclid(1_000_000);
     loop {
-        let (server, at_s) = (running.clone(), now_s());
+        let server = running.clone();
+        let at_s = now_s();
         // This fails only by a panic, which is logged.
         let _ = spawn_blocking(move || server.unusual.step(&server, at_s)).await;
         let rest_s = STEP_S - now_s().rem_euclid(STEP_S);
@@ -94,7 +95,8 @@ impl Unusual {
 
     /// Ends the current step at `now_s`, and begins the next one.
     fn step(&self, running: &Running, now_s: i64) {
-        let (mut learner, end) = (self.learner.lock(), Reading::of(running, now_s));
+        let mut learner = self.learner.lock();
+        let end = Reading::of(running, now_s);
         let Learner { watch, start, is_changed, has_logged_limit } = &mut *learner;
         let watch = watch.get_or_insert_with(|| load(running.database()));
         if start.as_ref().is_some_and(|start| start.is_valid && start.at_s == end.at_s) {
@@ -172,7 +174,8 @@ fn load(database: &Database) -> Watch {
 impl Reading {
     fn of(running: &Running, now_s: i64) -> Self {
         let at_s = (now_s + STEP_S / 2).div_euclid(STEP_S) * STEP_S;
-        let (databases, mut collections) = (running.databases(), BTreeMap::new());
+        let databases = running.databases();
+        let mut collections = BTreeMap::new();
         for db in &databases {
             for view in Hosted(db.database()).collections() {
                 let name = &view.descriptor.name;

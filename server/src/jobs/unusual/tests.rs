@@ -45,7 +45,8 @@ impl Served {
         let host = Host::real();
         let host = Host { clock: Arc::new(StoppedClock(host.clock.clone())), ..host };
         let options = options.host(host).durability(Durability::parse("interval:1000").unwrap());
-        let (db, runtime) = (options.open(folder).unwrap(), Runtime::new().unwrap());
+        let db = options.open(folder).unwrap();
+        let runtime = Runtime::new().unwrap();
         let mut config = Config::default();
         config.server.listen = ports::ANY.to_owned();
         config.auth.required = true;
@@ -60,7 +61,8 @@ impl Served {
     /// Creates the collection `events` and the token `shop`, and returns its secret.
     fn prepare(&self) -> String {
         self.db.create_collection("events", Default::default()).unwrap();
-        let (name, roles) = ("shop".to_owned(), vec!["reader".to_owned()]);
+        let name = "shop".to_owned();
+        let roles = vec!["reader".to_owned()];
         let token = NewToken { name, roles, ..NewToken::default() };
         match self.db.manage_access(&AccessRequest::CreateToken(token)).unwrap() {
             Answer::Issued(issued) => issued.token,
@@ -104,7 +106,8 @@ fn what_was_learned_before_a_restart_raises_the_alert_after_it() {
     served.stop();
 
     // The five hours without a server are not silence.
-    let (served, now) = (Served::start(folder.path(), Options::new()), 8 * DAY + 6 * HOUR);
+    let served = Served::start(folder.path(), Options::new());
+    let now = 8 * DAY + 6 * HOUR;
     assert_eq!(served.live(now..now + HOUR, 3, 10), None);
     let complaint = served.live(now + HOUR..now + 2 * HOUR, 0, 1000).unwrap();
     assert_eq!(
@@ -178,7 +181,8 @@ fn the_file_is_encrypted_with_the_database_and_replaced_if_it_is_damaged() {
 fn requests_of_both_protocols_count_for_their_token_and_their_collection() {
     let folder = tempfile::tempdir().unwrap();
     let served = Served::start(folder.path(), Options::new());
-    let (token, address) = (served.prepare(), served.server.address());
+    let token = served.prepare();
+    let address = served.server.address();
     served.live(0..2, 1, 0);
     served.db.collection("events").insert(doc! { "text": "x".repeat(50_000) }).unwrap();
 

@@ -44,7 +44,8 @@ async fn recorded<R, T: Send + 'static>(
     let Some(Caller { guard }) = request.extensions().get().cloned() else {
         return act.await.map_err(|error| refused(&error));
     };
-    let (first, named) = (guard.clone(), object.clone());
+    let first = guard.clone();
+    let named = object.clone();
     blocking(move || first.record_start(operation, Some(&named), Part::default())).await?;
     let result = act.await;
     blocking(move || guard.record_end(operation, Some(&object), Part::default(), result)).await
@@ -112,26 +113,26 @@ impl ClusterService for Admin {
     }
 
     async fn add_groups(&self, request: Request<AddGroupsRequest>) -> OfGroups {
-        let (object, act) =
-            (request.get_ref().count.to_string(), self.1.add(request.get_ref().clone()));
+        let object = request.get_ref().count.to_string();
+        let act = self.1.add(request.get_ref().clone());
         recorded(&request, "add_groups", object, act).await.map(Response::new)
     }
 
     async fn move_collection(&self, request: Request<MoveRequest>) -> OfGroups {
-        let (object, act) = (
-            request.get_ref().collection.clone(),
-            self.1.move_collection(request.get_ref().clone()),
-        );
+        let object = request.get_ref().collection.clone();
+        let act = self.1.move_collection(request.get_ref().clone());
         recorded(&request, "move_collection", object, act).await.map(Response::new)
     }
 
     async fn balance(&self, request: Request<SwitchRequest>) -> OfGroups {
-        let (object, act) = (word(request.get_ref()), self.1.balance(request.get_ref().on));
+        let object = word(request.get_ref());
+        let act = self.1.balance(request.get_ref().on);
         recorded(&request, "balance", object, act).await.map(Response::new)
     }
 
     async fn spread(&self, request: Request<SwitchRequest>) -> OfGroups {
-        let (object, act) = (word(request.get_ref()), self.1.spread(request.get_ref().on));
+        let object = word(request.get_ref());
+        let act = self.1.spread(request.get_ref().on);
         recorded(&request, "spread", object, act).await.map(Response::new)
     }
 
@@ -140,7 +141,8 @@ impl ClusterService for Admin {
         request: Request<RecoverGroupRequest>,
     ) -> Result<Response<RecoverGroupResponse>, Status> {
         let asked = request.get_ref();
-        let (object, act) = (format!("group {}", asked.group), self.1.recover(asked.clone()));
+        let object = format!("group {}", asked.group);
+        let act = self.1.recover(asked.clone());
         let answer = match asked.confirmed {
             true => recorded(&request, "recover_group", object, act).await,
             false => act.await.map_err(|error| refused(&error)),

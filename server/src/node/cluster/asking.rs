@@ -99,7 +99,8 @@ fn ask_first<T>(
     within: Duration,
     call: impl AsyncFn(Client) -> Result<Response<T>, Status>,
 ) -> Result<T> {
-    let (security, (urls, database)) = (options.security()?, split_database(urls)?);
+    let security = options.security()?;
+    let (urls, database) = split_database(urls)?;
     let credentials = security.credentials().meant_for(database);
     let mut refusal = Error::invalid("no address of a server was given");
     let mut has_answer = false;

@@ -34,7 +34,8 @@ pub async fn tell(
             continue;
         }
         if status.leader != leader && status.leader > 0 {
-            let (node, term) = (status.leader, status.term);
+            let node = status.leader;
+            let term = status.term;
             match node == identity.node {
                 true => tracing::info!(node, term, "this node leads the cluster"),
                 false => tracing::info!(node, term, "another node leads the cluster"),

@@ -58,7 +58,8 @@ pub async fn compare(
         let mut clocks = Vec::new();
         // Send each other node the ends of the ledgers that it has not confirmed yet.
         let own = ends(&database);
-        let (mut different, mut reported) = (Vec::new(), BTreeMap::new());
+        let mut different = Vec::new();
+        let mut reported = BTreeMap::new();
         let others = members::others_of(&node, identity.node);
         known.retain(|number, _| others.contains_key(number));
         let voters = members::voters(&node);

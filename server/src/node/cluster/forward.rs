@@ -114,7 +114,8 @@ fn is_of_node(path: &str) -> bool {
     static OF_NODE: LazyLock<Vec<Operation>> = LazyLock::new(|| {
         catalogue::OPERATIONS.iter().filter(|it| it.is_of_node).copied().collect()
     });
-    let (route, method) = (path.strip_prefix("/v1"), path.strip_prefix("/blockdb.v1.BlockDB/"));
+    let route = path.strip_prefix("/v1");
+    let method = path.strip_prefix("/blockdb.v1.BlockDB/");
     OF_NODE.iter().any(|operation| {
         let http = operation.http.and_then(|http| http.split_once(' ')).map(|(_, route)| route);
         (route.is_some() && route == http) || (method.is_some() && method == operation.grpc)

@@ -63,7 +63,8 @@ pub async fn join(
 ) -> Result<()> {
     // Check the folder first, because node numbers are never reused.
     let folder = ReceivingFolder::without_data(dir, options)?;
-    let (id, level) = (folder.id().to_vec().into(), Level::OWN.number());
+    let id = folder.id().to_vec().into();
+    let level = Level::OWN.number();
     let unencrypted = !folder.is_encrypted()?;
     let request = JoinRequest { folder: id, level, unencrypted, ..request.clone() };
     let deadline = Instant::now() + SEEDS_WITHIN;

@@ -79,7 +79,8 @@ impl Way {
 
     /// Renews the lease of this node as long as it runs, if it uses leases.
     pub async fn keep_lease(self, rounds: Arc<Rounds>) {
-        let (way, known) = (&self, &Mutex::new(None));
+        let way = &self;
+        let known = &Mutex::new(None);
         let ask = |length| async move {
             let mut known = known.lock().await;
             let lease = way.known_leader(&mut known).ok()?.lease(way.support()?, length).await;
@@ -129,7 +130,8 @@ pub async fn stay_drained(node: Node<TypeConfig>, is_drained: Arc<AtomicBool>, c
 
 impl Leader for Way {
     fn note(&self, event: Document, user: Option<&str>) -> Result<()> {
-        let ((_, leader), user) = (self.leader()?, user.map(str::to_owned));
+        let (_, leader) = self.leader()?;
+        let user = user.map(str::to_owned);
         self.wait(async move { leader.note(event, user.as_deref()).await })
     }
 

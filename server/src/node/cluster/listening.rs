@@ -133,15 +133,18 @@ pub async fn serve(
             continue;
         };
         // Serve it in a task of its own, which holds the permit only during the handshake.
-        let (port, service) = (tls.nodes.load_full(), service.clone());
-        let (access, tls) = (access.clone(), tls.clone());
+        let port = tls.nodes.load_full();
+        let service = service.clone();
+        let access = access.clone();
+        let tls = tls.clone();
         connections.spawn(async move {
             let Some((socket, peer)) = shake(stream, address, port).await else { return };
             drop(place);
             let has_certificate = peer.is_some();
             // Pass each request to its service. A node that wants to join must be admitted first.
             let answering = service_fn(move |request: Request<Incoming>| {
-                let (service, access) = (service.clone(), access.clone());
+                let service = service.clone();
+                let access = access.clone();
                 async move {
                     if request.uri().path() == JOIN {
                         let admitted =

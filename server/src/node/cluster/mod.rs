@@ -257,7 +257,8 @@ impl Cluster {
 
     /// The connections to the leader, with the newest certificates.
     fn forwarding(&self) -> Arc<(Arc<ClientConfig>, Forwarding)> {
-        let (used, newest) = (self.common.forwarding.load_full(), self.tls.forwarding.load_full());
+        let used = self.common.forwarding.load_full();
+        let newest = self.tls.forwarding.load_full();
         if Arc::ptr_eq(&used.0, &newest) {
             return used;
         }
@@ -308,14 +309,16 @@ impl Cluster {
 
     /// The Raft group of this replica. `root` is the same node in group 0.
     pub(crate) fn lead(&self, root: &Cluster) -> Arc<dyn Lead> {
-        let (node, rounds, waiting) =
-            (self.node.clone(), self.rounds.clone(), self.common.raft.clone());
+        let node = self.node.clone();
+        let rounds = self.rounds.clone();
+        let waiting = self.common.raft.clone();
         Arc::new(RaftLead { node, rounds, root: root.node.clone(), waiting })
     }
 
     /// This replica for the recovery of its group. `root` is the replica of group 0 on the same node.
     pub(crate) fn started(&self, root: &Cluster) -> blockdb::hosting::node::groups::StartedReplica {
-        let (database, log) = (self.database.clone(), self.log.clone());
+        let database = self.database.clone();
+        let log = self.log.clone();
         blockdb::hosting::node::groups::StartedReplica {
             id: self.identity.node,
             database,

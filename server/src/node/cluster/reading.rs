@@ -129,7 +129,8 @@ pub async fn serve<F: Future<Output = Response<Body>>>(
         request.extensions_mut().insert(Forwardable);
     }
     let replica = LocalReplica(&cluster.database);
-    let (permit, reads_before) = (replica.permit(), replica.reads_as_leader());
+    let permit = replica.permit();
+    let reads_before = replica.reads_as_leader();
     let response = answer(request).await;
     // The answer may be for a moment that only the leader knows completely.
     if replica.reads_as_leader() != reads_before
@@ -223,7 +224,8 @@ mod tests {
 
     #[test]
     fn a_known_entry_serves_reads_that_allow_its_age() {
-        let (latest, start) = (Latest::default(), Instant::now());
+        let latest = Latest::default();
+        let start = Instant::now();
         let after = |ms| Some(start + Duration::from_millis(ms));
         assert_eq!(latest.since(None), None);
         latest.note(start + Duration::from_millis(20), 7);

@@ -52,7 +52,8 @@ impl Standing {
         peers: Peers,
         contact: Contact,
     ) -> Self {
-        let (foreign, ending) = (Arc::default(), Arc::default());
+        let foreign = Arc::default();
+        let ending = Arc::default();
         Standing { identity, node, database, peers, contact, foreign, ending }
     }
 
@@ -154,7 +155,8 @@ impl Standing {
         }
         self.node.runtime_config().elect(false);
         tracing::error!(node = self.identity.node, "{}", error.detail());
-        let (vfs, dir) = (hosted.host().vfs.clone(), hosted.dir().to_owned());
+        let vfs = hosted.host().vfs.clone();
+        let dir = hosted.dir().to_owned();
         let stored = spawn_blocking(move || ended.store(&*vfs, &dir));
         match stored.await {
             Ok(Ok(())) => {}

@@ -73,7 +73,8 @@ impl Cluster {
         access: Arc<Access>,
         config: &Config,
     ) -> Result<Result<Cluster, MissingEntries>> {
-        let (identity, (_, own)) = (LocalReplica(&database).identity()?, members::own(&database)?);
+        let identity = LocalReplica(&database).identity()?;
+        let (_, own) = members::own(&database)?;
         let is_safe = config.insecure || tls.nodes.load().is_some();
         let common = Common {
             raft: RaftThread::start()?,
@@ -93,8 +94,8 @@ impl Cluster {
 
         // These tasks concern the node as a whole, so only group 0 has them.
         let Cluster { node, database, contact, standing, joiners, way, tasks, .. } = &mut cluster;
-        let (tasks, Common { raft, services, answering, is_drained, .. }) =
-            (tasks.get_mut(), common);
+        let tasks = tasks.get_mut();
+        let Common { raft, services, answering, is_drained, .. } = common;
         let peers = Peers::new(identity, tls.node.clone());
         let mut upgrading = Upgrading::new(identity.node, node.clone(), database.clone(), peers);
         raft.spawn(tasks, listening::serve(listener, tls, (services, answering), access));
@@ -153,14 +154,16 @@ impl Cluster {
         common: Common,
         settings: &ClusterSettings,
     ) -> Result<Cluster> {
-        let (identity, log) = (LocalReplica(&database).identity()?, founding::open_log(&database)?);
+        let identity = LocalReplica(&database).identity()?;
+        let log = founding::open_log(&database)?;
         let timing = Timing {
             heartbeat_ms: settings.heartbeat_ms.into(),
             election_ms: settings.election_ms.into(),
         };
 
         // Start Raft on the log of the database.
-        let (announced, own) = (Announced::default(), database.clone());
+        let announced = Announced::default();
+        let own = database.clone();
         let network = |channels: &Channels| {
             let peers = Peers::new(identity, tls.node.clone()).of_group(log.group());
             if log.group() == GROUP { peers } else { peers.sharing(channels.clone()) }
@@ -195,7 +198,8 @@ impl Cluster {
             leases,
             peers.clone(),
         ));
-        let (notes, (give, wanted)) = (Arc::<Notes>::default(), mpsc::channel(1));
+        let notes = Arc::<Notes>::default();
+        let (give, wanted) = mpsc::channel(1);
         let service = PeerService::new(
             identity,
             node.clone(),
@@ -217,8 +221,9 @@ impl Cluster {
         database.leader.set(Arc::new(way.clone()));
 
         // Start the background tasks, which run until the node stops.
-        let (differing, conditions, contact) =
-            (Differing::default(), Conditions::default(), Contact::begin());
+        let differing = Differing::default();
+        let conditions = Conditions::default();
+        let contact = Contact::begin();
         let standing =
             Standing::new(identity, node.clone(), database.clone(), peers.clone(), contact.clone());
         let mut tasks = JoinSet::new();

@@ -147,7 +147,8 @@ fn status_of(survey: &Survey) -> GroupsResponse {
 }
 
 fn group_of(survey: &Survey, number: u32) -> GroupStatus {
-    let (leader, listed) = (survey.leader(number), survey.directory.groups.get(&number));
+    let leader = survey.leader(number);
+    let listed = survey.directory.groups.get(&number);
     let nodes = |ids: &mut dyn Iterator<Item = &u64>| {
         let mut nodes: Vec<u64> = ids.copied().map(node_of).collect();
         nodes.sort_unstable();

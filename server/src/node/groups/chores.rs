@@ -59,7 +59,8 @@ async fn supervise(groups: &Arc<Groups>) {
     let mut absent = std::collections::BTreeSet::new();
     while !*groups.is_stopping.borrow() && groups.root.contact().ended().is_none() {
         running.retain(|_, task| !task.is_finished());
-        let (directory, wanted) = (groups.hub.directory(), groups.hub.wanted_replicas());
+        let directory = groups.hub.directory();
+        let wanted = groups.hub.wanted_replicas();
         if wanted.len() >= MANY_REPLICAS {
             avoid_huge_pages();
         }
@@ -170,7 +171,8 @@ pub async fn keep_members(groups: &Groups, group: u32) {
 async fn arrange(groups: &Groups) {
     loop {
         let ordered = groups.ordered.notified();
-        let (mut is_busy, mut problems) = (false, Vec::new());
+        let mut is_busy = false;
+        let mut problems = Vec::new();
         if groups.root.leads() {
             let shares_out = groups.patience().is_some();
             let round = groups.blocking(move |hub| {
@@ -201,7 +203,8 @@ async fn heal(groups: &Groups) {
     let mut healer = Healer::default();
     loop {
         beat::next(REGULARLY * 2).await;
-        let (hub, patience) = (groups.hub.clone(), groups.patience());
+        let hub = groups.hub.clone();
+        let patience = groups.patience();
         let before = healer.problems.clone();
         let round = spawn_blocking(move || {
             passing("heal", healer.round(&hub, patience));

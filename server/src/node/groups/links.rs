@@ -133,7 +133,8 @@ impl Network {
     }
 
     fn client(&self, node: u64) -> Result<CallsClient<Channel>> {
-        let (mut clients, newest) = (self.clients.lock(), self.root.certificate());
+        let mut clients = self.clients.lock();
+        let newest = self.root.certificate();
         let Some(member) = members::member(self.root.node(), node) else {
             clients.remove(&node);
             return Err(Error::new(Code::NotLeader, format!("the cluster has no node {node}")));
@@ -167,7 +168,8 @@ impl Network {
                 ));
             }
             let target = Some(identity_target(Recipient { node: Identity { node, ..own }, group }));
-            let (name, tenant) = (name.to_owned(), tenant.to_owned());
+            let name = name.to_owned();
+            let tenant = tenant.to_owned();
             let answer = self.client(node)?.call(CallRequest { target, name, body, tenant }).await;
             answer.map(|answer| answer.into_inner().body).map_err(|status| failure(node, &status))
         };
@@ -204,7 +206,9 @@ fn failure(node: u64, status: &Status) -> Error {
 
 impl Links for Network {
     fn send(&self, messages: Vec<Message>) -> Vec<Result<Bytes>> {
-        let (network, count, (give, take)) = (self.clone(), messages.len(), mpsc::sync_channel(1));
+        let network = self.clone();
+        let count = messages.len();
+        let (give, take) = mpsc::sync_channel(1);
         spawn_on(&self.runtime, async move {
             // Sending fails only if the waiting thread has ended.
             drop(give.send(

@@ -111,7 +111,8 @@ pub struct Groups {
 impl Groups {
     /// Starts the replicas that the directory lists for the node `root`, now and later. `running` serves its group 0.
     pub fn start(root: Arc<Cluster>, running: &Running) -> Result<Arc<Groups>> {
-        let (app, config) = (&running.app, running.config.clone());
+        let app = &running.app;
+        let config = running.config.clone();
         let slot = Arc::<OnceLock<Weak<Groups>>>::default();
         let links = Arc::new(Network::new(root.clone(), slot.clone()));
         let hub = Hub::new(root.identity().node, app.engine.clone(), root.lead(&root), links);

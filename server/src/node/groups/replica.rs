@@ -76,7 +76,9 @@ impl Life {
 
     /// Prepares the folder, and runs the replica until it ends or needs a copy.
     async fn once(&self) -> Result<()> {
-        let (groups, group, id) = (&self.groups, self.group, self.id);
+        let groups = &self.groups;
+        let group = self.group;
+        let id = self.id;
         let prepare = groups.blocking(move |hub| {
             let folder = hub.folder(group)?;
             folder.restore(hub, id, &|report| log_restore(group, report))?;
@@ -164,7 +166,8 @@ impl Life {
 
     /// Answers clients and other nodes.
     async fn answer(&self, db: &Db, cluster: &Arc<Cluster>) -> Result<Option<MissingEntries>> {
-        let (groups, group) = (&self.groups, self.group);
+        let groups = &self.groups;
+        let group = self.group;
         let app = groups.app.of_group(db.clone(), cluster.contact().clone());
         let attesting = Attesting::new(db.clone(), groups.config.clone());
         app.set_attesting(&attesting);

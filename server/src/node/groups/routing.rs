@@ -161,7 +161,8 @@ impl<A: Fn(Request<Body>) -> F, F: Future<Output = Response<Body>>> Router<'_, A
     }
 
     async fn of_collection(&self, name: &str, mut held: Held) -> Result<Response<Body>> {
-        let (groups, end) = (self.groups, Instant::now() + WITHIN);
+        let groups = self.groups;
+        let end = Instant::now() + WITHIN;
         let mut group = groups.hub.directory().group_of(name);
         // A stream has only one attempt.
         if !held.can_repeat() && !self.was_forwarded && groups.root.contact().is_present() {
@@ -199,7 +200,8 @@ impl<A: Fn(Request<Body>) -> F, F: Future<Output = Response<Body>>> Router<'_, A
             None if group == 0 => (&self.groups.root, &self.groups.app),
             None => return self.to_leader(group, held).await,
         };
-        let (protocol, is_whole) = (self.protocol, !held.writes_in_parts());
+        let protocol = self.protocol;
+        let is_whole = !held.writes_in_parts();
         let answer = |request| async move {
             // A stream would report this too late, after its response has begun.
             if let Some(error) = Hosted(&app.engine).collection(name).err().filter(is_elsewhere) {

@@ -82,7 +82,8 @@ impl Held {
         let Some(method) = parts.uri.path().strip_prefix("/blockdb.v1.BlockDB/") else {
             return Ok((Subject::Root, Held { parts, body: Err(Some(body)) }));
         };
-        let (mut rest, mut read) = (body.into_data_stream(), BytesMut::new());
+        let mut rest = body.into_data_stream();
+        let mut read = BytesMut::new();
         // The service refuses a message that is too long as soon as it has read its head.
         while end_of_message(&read)
             .is_none_or(|end| read.len() < end && end <= HEAD_BYTES + MESSAGE_BYTES_MAX)
@@ -141,7 +142,8 @@ fn end_of_message(read: &[u8]) -> Option<usize> {
 fn of_path(method: &Method, path: &str) -> Subject {
     let Some(rest) = path.strip_prefix("/v1/") else { return Subject::Root };
     let mut parts = rest.split('/');
-    let (first, second) = (parts.next().unwrap_or_default(), parts.next());
+    let first = parts.next().unwrap_or_default();
+    let second = parts.next();
     match (first, second.map(|part| percent_decode_str(part).decode_utf8_lossy())) {
         // A log is named by its collection and its number.
         ("collections", Some(name)) => {
@@ -267,7 +269,8 @@ mod tests {
     #[test]
     fn a_read_in_a_transaction_is_sent_to_the_node_of_the_transaction() {
         let get = |transaction: Option<&str>| {
-            let (collection, transaction) = ("orders".to_owned(), transaction.map(str::to_owned));
+            let collection = "orders".to_owned();
+            let transaction = transaction.map(str::to_owned);
             of_message(
                 "Get",
                 v1::GetRequest { collection, transaction, ..Default::default() }

@@ -50,7 +50,8 @@ pub fn view(
         let address = listener.local_addr().map_err(failed)?;
 
         // Limits and connections belong to a database that outlives the snapshots. No request reads it.
-        let (empty, config) = (Db::open(IN_MEMORY)?, Config::default());
+        let empty = Db::open(IN_MEMORY)?;
+        let config = Config::default();
         let tls = Arc::new(Tls::new(&config.tls)?);
         let access = Arc::new(Access::new(&empty, &config.auth)?);
         let app = App::with_access(empty, access, None, &config.limits);

@@ -36,9 +36,12 @@ impl Snapshots {
 
     /// Replaces the snapshot whenever the folder may have changed, until the future is dropped.
     pub async fn follow(self: Arc<Self>) {
-        let (mut version, mut failure) = (None, None);
+        let mut version = None;
+        let mut failure = None;
         loop {
-            let (begun, own, before) = (Instant::now(), self.clone(), version.take());
+            let begun = Instant::now();
+            let own = self.clone();
+            let before = version.take();
             match spawn_blocking(move || own.renew(before)).await {
                 Ok(Ok(now)) => (version, failure) = (now, None),
                 Ok(Err(error)) => {

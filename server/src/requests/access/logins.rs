@@ -118,7 +118,8 @@ impl Access {
         if is_judged_again {
             return Err(Error::new(Code::NotLeader, "the leader records logins"));
         }
-        let (access, principal) = (self.clone(), principal.clone());
+        let access = self.clone();
+        let principal = principal.clone();
         let noted = spawn_blocking(move || {
             let event = Event::new(Some(&principal.name), "login", Outcome::Done);
             let tenant = principal.tenant.as_ref().map(|tenant| tenant.name.as_str());

@@ -65,7 +65,9 @@ impl Answer {
         request.0.note_part(true);
         let ending = ending.map(|ending| Box::pin(ending) as _);
         let deadline = deadline.map(|deadline| Box::pin(sleep_until(deadline)));
-        let (refused, frames, ended) = (None, 0, false);
+        let refused = None;
+        let frames = 0;
+        let ended = false;
         Answer { body, request, ending, deadline, refused, frames, form, kind, ended }
     }
 

@@ -55,7 +55,8 @@ impl Endpoint {
 
     /// The endpoint of an HTTP request. `None` if no operation names its route.
     pub fn of_http(method: &Method, path: &str) -> Option<Endpoint> {
-        let (mut segments, mut count) = ([""; SEGMENTS_MAX], 0);
+        let mut segments = [""; SEGMENTS_MAX];
+        let mut count = 0;
         for segment in path.strip_prefix("/v1/")?.split('/') {
             *segments.get_mut(count)? = segment;
             count += 1;

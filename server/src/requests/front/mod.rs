@@ -161,7 +161,8 @@ impl Handler for Front {
         let slow = took > ms(self.running.config.load().alerts.latency_ms_max);
         self.running.metrics.request(&call, outcome, took, slow);
         attended.0.account_in(&self.running.app.traffic).count_request(call.kind, outcome, took);
-        let (status, ms) = (response.status().as_u16(), took.as_secs_f64() * 1000.0);
+        let status = response.status().as_u16();
+        let ms = took.as_secs_f64() * 1000.0;
         if outcome == Outcome::Failed {
             let id = shown.to_str().unwrap_or_default();
             tracing::warn!(id, method = %told.0, path = told.1, status, ms, "a request failed");
@@ -186,7 +187,8 @@ impl Front {
     /// Passes requests to `routes`.
     pub fn new(routes: impl Routes, running: Arc<Running>) -> Self {
         let id_prefix = format!("{:x}-", Hosted(running.database()).wall_us() as u64);
-        let (routes, next) = (Box::new(routes), AtomicU64::new(1));
+        let routes = Box::new(routes);
+        let next = AtomicU64::new(1);
         Front { routes, running, id_prefix, next, bodies: Arc::default() }
     }
 
@@ -220,7 +222,8 @@ impl Front {
                 request.extensions_mut().insert(counted.clone());
                 intake = Some(counted);
             }
-            let (silence_max, intake) = (ms(limits.idle_ms), intake.clone());
+            let silence_max = ms(limits.idle_ms);
+            let intake = intake.clone();
             // The bodies of single gRPC calls are complete almost at once.
             let can_pause = call.protocol == Protocol::Http || is_stream;
             let running = can_pause.then(|| self.running.clone());

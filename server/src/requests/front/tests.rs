@@ -32,7 +32,8 @@ impl Asked {
         let crowded = || async { StatusCode::TOO_MANY_REQUESTS };
         let crowded_grpc =
             || async { tonic::Status::resource_exhausted("later").into_http::<Body>() };
-        let (reading, reads) = (app.clone(), Arc::new(AtomicU64::new(0)));
+        let reading = app.clone();
+        let reads = Arc::new(AtomicU64::new(0));
         let counted = reads.clone();
         let endless = move |request: Request<Body>| async move {
             let read = move |_: &App| -> Result<(), Error> {

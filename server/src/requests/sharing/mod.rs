@@ -68,7 +68,8 @@ struct Pool {
 impl Pool {
     fn new(name: &str, counts: [usize; 4], turns: usize) -> Arc<Self> {
         let permits = counts.map(|count| (Arc::new(Semaphore::new(count)), count));
-        let (name, turns) = (name.into(), Turns::new(turns));
+        let name = name.into();
+        let turns = Turns::new(turns);
         Arc::new(Pool { name, permits, turns, bodies: Default::default() })
     }
 

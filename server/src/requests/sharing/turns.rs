@@ -36,7 +36,8 @@ pub struct Turn(Option<Turns>);
 impl Turns {
     /// Allows `count` operations to run at the same time.
     pub fn new(count: usize) -> Self {
-        let (first, later) = (VecDeque::new(), VecDeque::new());
+        let first = VecDeque::new();
+        let later = VecDeque::new();
         Turns(Arc::new(Mutex::new(State { count, free: count, first, later, firsts: 0 })))
     }
 

@@ -84,7 +84,8 @@ impl Transactions {
 
     /// The same state for an authenticated caller.
     pub fn of(&self, caller: &Arc<Guard>) -> Self {
-        let (name, guard) = (caller.principal.name.clone(), caller.clone());
+        let name = caller.principal.name.clone();
+        let guard = caller.clone();
         Transactions { caller: Some(name), guard: Some(guard), ..self.clone() }
     }
 
@@ -128,7 +129,9 @@ impl Transactions {
         }
         let id = transaction.id();
         let transaction = Arc::new(transaction);
-        let (caller, guard, permit) = (self.caller.clone(), self.guard.clone(), self.permit());
+        let caller = self.caller.clone();
+        let guard = self.guard.clone();
+        let permit = self.permit();
         let held = Held { caller, guard, transaction, busy: 0, heard: Instant::now(), permit };
         open.insert(id.clone(), held);
         Ok(id)

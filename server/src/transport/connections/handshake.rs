@@ -83,7 +83,8 @@ fn warn_of_old_tls(address: SocketAddr, error: &io::Error) {
 
 /// Reads the proof of another process, and welcomes it if the proof is valid.
 async fn greet(mut stream: LocalStream, running: &Running) -> Option<LocalStream> {
-    let (database, mut proof) = (running.database(), Proof::default());
+    let database = running.database();
+    let mut proof = Proof::default();
     let challenge = database.challenge();
     // The other process may have ended.
     stream.write_all(&challenge).await.ok()?;

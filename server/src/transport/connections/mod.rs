@@ -84,7 +84,8 @@ pub async fn accept(listener: Listener, handler: Arc<impl Handler>) {
     let running = handler.running().clone();
     let places = Arc::new(Places::default());
     let (open, mut all_closed) = mpsc::channel::<()>(1);
-    let (refusals, mut warned) = (Arc::new(Semaphore::new(REFUSALS_MAX)), None::<Instant>);
+    let refusals = Arc::new(Semaphore::new(REFUSALS_MAX));
+    let mut warned = None::<Instant>;
     let ending = running.reached(Phase::Ending);
     tokio::pin!(ending);
     loop {
@@ -102,7 +103,8 @@ pub async fn accept(listener: Listener, handler: Arc<impl Handler>) {
         };
         match places.take(address.ip(), &running.config.load().limits) {
             Ok(place) => {
-                let (handler, open) = (handler.clone(), open.clone());
+                let handler = handler.clone();
+                let open = open.clone();
                 spawn(async move {
                     serve(socket, address, place, handler).await;
                     drop(open);
@@ -116,7 +118,8 @@ pub async fn accept(listener: Listener, handler: Arc<impl Handler>) {
                     warned = Some(Instant::now());
                 }
                 if let Ok(permit) = refusals.clone().try_acquire_owned() {
-                    let (handler, open) = (handler.clone(), open.clone());
+                    let handler = handler.clone();
+                    let open = open.clone();
                     spawn(async move {
                         // A client that sends no request in time is disconnected without a response.
                         let _ = timeout(REFUSAL, refuse(socket, address, error, handler)).await;
@@ -135,11 +138,13 @@ pub async fn accept(listener: Listener, handler: Arc<impl Handler>) {
 async fn refuse(socket: Socket, address: SocketAddr, error: Error, handler: Arc<impl Handler>) {
     let running = handler.running().clone();
     let Some((socket, _)) = handshake::shake(socket, address, &running).await else { return };
-    let (activity, refused) = (Arc::new(Activity::default()), Refused(Arc::new(error)));
+    let activity = Arc::new(Activity::default());
+    let refused = Refused(Arc::new(error));
     let wire = TokioIo::new(Gathered::new(socket, activity.clone()));
     let counting = activity.clone();
     let answering = service_fn(move |request: Request<Incoming>| {
-        let (handler, busy) = (handler.clone(), counting.begin());
+        let handler = handler.clone();
+        let busy = counting.begin();
         let mut request = request.map(Body::new);
         request.extensions_mut().insert(refused.clone());
         async move { Ok::<_, Infallible>(handler.answer(request, busy).await) }
@@ -166,7 +171,8 @@ async fn serve(socket: Socket, address: SocketAddr, place: Place, handler: Arc<i
     let answering = {
         let activity = activity.clone();
         service_fn(move |request: Request<Incoming>| {
-            let (handler, busy) = (handler.clone(), activity.begin());
+            let handler = handler.clone();
+            let busy = activity.begin();
             let mut request = request.map(Body::new);
             request.extensions_mut().insert(From(address));
             let needs_reset = (request.version() == Version::HTTP_10).then(|| needs_reset.clone());
@@ -184,12 +190,14 @@ async fn serve(socket: Socket, address: SocketAddr, place: Place, handler: Arc<i
     let wire = TokioIo::new(Gathered::new(socket, activity.clone()));
     let connection = builder.serve_connection(wire, answering);
     tokio::pin!(connection);
-    let (ending, over) = (running.reached(Phase::Ending), running.reached(Phase::Over));
+    let ending = running.reached(Phase::Ending);
+    let over = running.reached(Phase::Over);
     tokio::pin!(ending, over);
     // Serve requests until the connection, a timeout or the server ends it.
     let mut look = interval(look_every(&running.config.load().limits));
     look.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut told, mut overdue): (bool, Option<Overdue>) = (false, None);
+    let mut told: bool = false;
+    let mut overdue: Option<Overdue> = None;
     let mut parts = None;
     loop {
         tokio::select! {

@@ -180,7 +180,8 @@ fn set_validity(params: &mut CertificateParams, now: Timestamp, days: u32) -> Re
         let time_us = now.micros().saturating_add(days.saturating_mul(DAY_US));
         let time = jiff::Timestamp::from_microsecond(time_us).map_err(failed)?;
         let date = Offset::UTC.to_datetime(time).date();
-        let (month, day) = (date.month().unsigned_abs(), date.day().unsigned_abs());
+        let month = date.month().unsigned_abs();
+        let day = date.day().unsigned_abs();
         Ok::<_, Error>(date_time_ymd(date.year().into(), month, day))
     };
     params.not_before = midnight(-1)?;

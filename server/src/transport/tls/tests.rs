@@ -23,7 +23,8 @@ struct Identity([String; 2]);
 
 impl Authority {
     fn new() -> Self {
-        let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        let mut params = CertificateParams::default();
+        let key = KeyPair::generate().unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let pem = params.self_signed(&key).unwrap().pem();
         Authority { issuer: Issuer::new(params, key), pem }
@@ -32,8 +33,8 @@ impl Authority {
     /// Signs a certificate that is valid until the first day of `year`.
     fn sign(&self, names: &[&str], year: i32) -> Identity {
         let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
-        let (mut params, key) =
-            (CertificateParams::new(names).unwrap(), KeyPair::generate().unwrap());
+        let mut params = CertificateParams::new(names).unwrap();
+        let key = KeyPair::generate().unwrap();
         (params.not_before, params.not_after) =
             (date_time_ymd(2001, 1, 1), date_time_ymd(year, 1, 1));
         params.extended_key_usages =
@@ -61,7 +62,8 @@ fn the_names_of_a_certificate_are_read() {
 
 #[test]
 fn the_certificate_of_an_open_connection_is_checked_with_the_newest_authority() {
-    let (authority, other) = (Authority::new(), Authority::new());
+    let authority = Authority::new();
+    let other = Authority::new();
     let of = |identity: &Identity| certificates("client", identity.0[0].as_bytes()).unwrap();
     let port = authority.port();
     let mut valid = Peer::new(of(&authority.sign(&["client"], 2999)), port.clone());
@@ -78,8 +80,8 @@ fn the_certificate_of_an_open_connection_is_checked_with_the_newest_authority() 
 #[test]
 fn a_client_that_connects_again_shows_its_certificate_again() {
     let authority = Authority::new();
-    let (port, Identity([certificate, key])) =
-        (authority.port(), authority.sign(&["client"], 2999));
+    let port = authority.port();
+    let Identity([certificate, key]) = authority.sign(&["client"], 2999);
     let config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
         .unwrap()

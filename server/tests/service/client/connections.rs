@@ -169,7 +169,8 @@ fn every_kind_of_call_ends_if_all_servers_stop_answering() {
     ];
     let (ended, endings) = channel();
     for (name, call) in calls {
-        let (ended, remote) = (ended.clone(), remote.clone());
+        let ended = ended.clone();
+        let remote = remote.clone();
         // A call that never ends fails the test and not the process.
         std::thread::spawn(move || ended.send((name, call(&remote))));
     }

@@ -31,11 +31,13 @@ fn call_alone(events: &Collection) {
 
 /// Passes `count` connections on to `server`. Returns its own address, and the sockets of its clients.
 fn relay(server: SocketAddr, count: usize) -> (String, Receiver<TcpStream>) {
-    let (listener, (give, take)) = (TcpListener::bind(ports::ANY).unwrap(), channel());
+    let listener = TcpListener::bind(ports::ANY).unwrap();
+    let (give, take) = channel();
     let url = format!("http://{}", listener.local_addr().unwrap());
     spawn(move || {
         for client in listener.incoming().take(count) {
-            let (client, server) = (client.unwrap(), TcpStream::connect(server).unwrap());
+            let client = client.unwrap();
+            let server = TcpStream::connect(server).unwrap();
             give.send(client.try_clone().unwrap()).unwrap();
             for (from, to) in [(&client, &server), (&server, &client)] {
                 let (mut from, mut to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
@@ -98,7 +100,8 @@ fn a_lone_call_can_be_cancelled_and_delays_no_other_one() {
     let waiting = Arc::new(());
     let served = hanging(&waiting);
     let remote = ConnectOptions::new().timeout_ms(600_000).connect(&served.url).unwrap();
-    let (events, (give, take)) = (remote.collection("events"), channel());
+    let events = remote.collection("events");
+    let (give, take) = channel();
     call_alone(&events);
     let counted = events.clone();
     let call = Calls::shared().start(move || counted.count(), move |end| give.send(end).unwrap());
@@ -112,7 +115,8 @@ fn a_lone_call_can_be_cancelled_and_delays_no_other_one() {
 #[test]
 fn a_short_query_is_answered_with_one_message() {
     let served = Served::grpc(filled());
-    let (mut client, remote) = (served.client(), Db::connect(&served.url).unwrap());
+    let mut client = served.client();
+    let remote = Db::connect(&served.url).unwrap();
     for (user, limit, expected) in [(1, 101, vec![32, 69]), (1, 100, vec![100]), (10, 5, vec![])] {
         let form = Some(v1::document::Form::Json(format!(r#"{{"user": {user}}}"#)));
         let request = v1::FindRequest {

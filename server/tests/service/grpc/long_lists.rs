@@ -29,7 +29,9 @@ fn thousands_of_collections_arrive_whole_with_the_default_limit() {
     };
     let mut client = served.client();
     served.block_on(async {
-        let (mut found, mut parts, mut cursor) = (Vec::new(), 0, None);
+        let mut found = Vec::new();
+        let mut parts = 0;
+        let mut cursor = None;
         loop {
             let part = client.list_collections(request(true, cursor)).await.unwrap().into_inner();
             let infos = part.json.iter().map(|json| serde_json::from_str(json).unwrap());
@@ -55,7 +57,8 @@ fn thousands_of_collections_arrive_whole_with_the_default_limit() {
 }
 
 fn issue(db: &Db, name: &str, role: &str, on: Vec<Pattern>) -> String {
-    let (name, roles) = (name.to_owned(), vec![role.to_owned()]);
+    let name = name.to_owned();
+    let roles = vec![role.to_owned()];
     match db.manage_access(&AccessRequest::CreateToken(NewToken {
         name,
         roles,

@@ -57,7 +57,8 @@ impl Served {
 type Size = (usize, usize);
 
 async fn sizes<T: Message>(answer: Response<Streaming<T>>, items: fn(&T) -> usize) -> Vec<Size> {
-    let (mut stream, mut sizes) = (answer.into_inner(), Vec::new());
+    let mut stream = answer.into_inner();
+    let mut sizes = Vec::new();
     while let Some(message) = stream.message().await.unwrap() {
         sizes.push((message.encoded_len(), items(&message)));
     }
@@ -91,7 +92,8 @@ async fn read_all(client: &mut Client, keys: &[String]) -> Vec<(&'static str, Ve
     let results = client.transact_in_parts(list).await.unwrap();
     all.push(("TransactInParts", sizes(results, |message| message.results.len()).await));
 
-    let (mut messages, mut cursor) = (Vec::new(), None);
+    let mut messages = Vec::new();
+    let mut cursor = None;
     loop {
         let request = v1::FindPageRequest { query: Some(request.clone()), limit: 1000, cursor };
         let page = client.find_page(request).await.unwrap().into_inner();
@@ -103,9 +105,12 @@ async fn read_all(client: &mut Client, keys: &[String]) -> Vec<(&'static str, Ve
     }
     all.push(("FindPage", messages));
 
-    let (mut messages, mut cursor, mut found) = (Vec::new(), None, 0);
+    let mut messages = Vec::new();
+    let mut cursor = None;
+    let mut found = 0;
     while found < keys.len() {
-        let (collection, keys) = (collection.clone(), keys[found..].to_vec());
+        let collection = collection.clone();
+        let keys = keys[found..].to_vec();
         let request = v1::GetManyRequest { collection, keys, in_parts: true, cursor };
         let part = client.get_many(request).await.unwrap().into_inner();
         messages.push((part.encoded_len(), part.found.len()));
@@ -169,7 +174,8 @@ fn pages_in_json_are_small_enough_too() {
     let mut client = served.client();
     served.block_on(async {
         let query = v1::FindRequest { collection: "events".to_owned(), ..Default::default() };
-        let (mut seqs, mut cursor) = (Vec::new(), None);
+        let mut seqs = Vec::new();
+        let mut cursor = None;
         loop {
             let page = v1::FindPageRequest { query: Some(query.clone()), limit: 1000, cursor };
             let mut request = Request::new(page);
@@ -187,12 +193,14 @@ fn pages_in_json_are_small_enough_too() {
 }
 
 fn history(in_parts: bool, key: &str, cursor: Option<String>) -> v1::HistoryRequest {
-    let (collection, key) = ("events".to_owned(), key.to_owned());
+    let collection = "events".to_owned();
+    let key = key.to_owned();
     v1::HistoryRequest { collection, key, in_parts, cursor }
 }
 
 fn get_many(in_parts: bool, keys: &[String], cursor: Option<String>) -> v1::GetManyRequest {
-    let (collection, keys) = ("events".to_owned(), keys.to_vec());
+    let collection = "events".to_owned();
+    let keys = keys.to_vec();
     v1::GetManyRequest { collection, keys, in_parts, cursor }
 }
 
@@ -214,7 +222,8 @@ fn the_parts_of_a_list_show_one_state() {
         let newest = client.get_many(get_many(true, &keys[count..], None)).await.unwrap();
         assert!(newest.into_inner().found.iter().all(|one| revision(one) == 2));
 
-        let (mut revisions, mut cursor) = (Vec::new(), None);
+        let mut revisions = Vec::new();
+        let mut cursor = None;
         loop {
             let part = client.history(history(true, "long", cursor)).await.unwrap().into_inner();
             revisions.extend(part.records.iter().map(|record| record.revision));
@@ -277,7 +286,8 @@ fn the_own_client_puts_long_lists_together() {
     let mut keys = served.fill(&[900_000; 14]);
     served.revise("e-000", 8);
     keys.insert(7, "none".to_owned());
-    let (events, remote) = (served.db.collection("events"), Db::connect(&served.url).unwrap());
+    let events = served.db.collection("events");
+    let remote = Db::connect(&served.url).unwrap();
     let wanted: Vec<&str> = keys.iter().map(String::as_str).collect();
     let found: Vec<Option<Record>> = events.get_many(&wanted).unwrap();
     assert_eq!(remote.collection("events").get_many(&wanted).unwrap(), found);

@@ -66,7 +66,8 @@ fn insert(key: &str, document: &Document) -> v1::InsertRequest {
 }
 
 fn get(collection: &str, key: &str) -> v1::GetRequest {
-    let (collection, key) = (collection.to_owned(), key.to_owned());
+    let collection = collection.to_owned();
+    let key = key.to_owned();
     v1::GetRequest { collection, key, ..Default::default() }
 }
 
@@ -186,13 +187,16 @@ fn each_proof_of_a_call_has_its_own_result_and_none_waits_for_a_signature() {
 fn work_with_threads(served: &Served) {
     let key = served.db.verifier_key().unwrap();
     let db = ConnectOptions::new().verifier_key(&key).connect(&served.url).unwrap();
-    let (events, none) = (db.collection("events"), db.collection("none"));
+    let events = db.collection("events");
+    let none = db.collection("none");
     std::thread::scope(|scope| {
         for thread in 0..16 {
-            let (events, none) = (&events, &none);
+            let events = &events;
+            let none = &none;
             scope.spawn(move || {
                 for n in 0..20 {
-                    let (key, document) = (format!("{thread}-{n}"), doc! { "n": n, "of": thread });
+                    let key = format!("{thread}-{n}");
+                    let document = doc! { "n": n, "of": thread };
                     let record = events.insert((key.clone(), document.clone())).unwrap();
                     let complete = doc! { "n": n, "of": thread, "kind": "plain" };
                     assert_eq!((&record.key, &record.document), (&key, &complete));

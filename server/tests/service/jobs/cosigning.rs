@@ -51,12 +51,14 @@ fn serve(db: &Db, witnesses: Vec<String>, policy: &str, timeout_ms: u32) -> Serv
 
 #[test]
 fn a_server_gets_cosignatures_also_after_a_restart_of_the_witness() {
-    let (dir, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let runtime = Runtime::new().unwrap();
     let db = Db::open(dir.path().join("data")).unwrap();
     let events = db.create_collection("events", Default::default()).unwrap();
     let keys = db.verifier_key().unwrap();
     let first = witness(&runtime, dir.path(), "w1.example", &keys, &ports::reserve_address());
-    let (address, key) = (first.address(), first.verifiers()[0].to_string());
+    let address = first.address();
+    let key = first.verifiers()[0].to_string();
     let mut served = serve(&db, vec![setting(&first)], "all", NEVER_MS);
     events.insert(("e-1", doc! { "n": 1 })).unwrap();
     wait_for_cosignature(&events, "w1.example");
@@ -83,7 +85,8 @@ fn a_server_gets_cosignatures_also_after_a_restart_of_the_witness() {
 /// Runs `check` with a server that has a good, a refusing, an absent and a slow witness. `check` also gets the collection
 /// `events`, and the listener of the slow witness.
 fn with_bad_witnesses(timeout_ms: u32, check: impl FnOnce(&Served, &Collection, &TcpListener)) {
-    let (dir, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let runtime = Runtime::new().unwrap();
     let db = Db::open(dir.path().join("data")).unwrap();
     let events = db.create_collection("events", Default::default()).unwrap();
     let keys = db.verifier_key().unwrap();
@@ -142,7 +145,8 @@ fn slow_absent_and_refusing_witnesses_are_named() {
 
 #[test]
 fn a_witness_that_hangs_does_not_delay_the_next_checkpoints_of_others() {
-    let (dir, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let runtime = Runtime::new().unwrap();
     let db = Db::open(dir.path().join("data")).unwrap();
     let events = db.create_collection("events", Default::default()).unwrap();
     let keys = db.verifier_key().unwrap();

@@ -26,7 +26,8 @@ fn request(text: &str) -> Request {
 
 #[test]
 fn checkpoints_and_receipts_of_a_server_contain_time_stamps() {
-    let (dir, tsa) = (tempfile::tempdir().unwrap(), Tsa::sound());
+    let dir = tempfile::tempdir().unwrap();
+    let tsa = Tsa::sound();
     let db = Db::open(dir.path().join("data")).unwrap();
     let events = db.create_collection("events", Default::default()).unwrap();
     events.insert(("e-1", doc! { "n": 1 })).unwrap();
@@ -59,7 +60,8 @@ fn checkpoints_and_receipts_of_a_server_contain_time_stamps() {
 
 /// The settings of a server that asks `tsa` for each new checkpoint. `dir` gets a copy of the certificate.
 fn stamping(dir: &Path, tsa: Tsa) -> Config {
-    let (mut config, certificate) = (config(), dir.join("ca.pem"));
+    let mut config = config();
+    let certificate = dir.join("ca.pem");
     std::fs::copy(tsa.0.path().join("ca.pem"), &certificate).unwrap();
     config.health.interval_ms = 100;
     config.timestamp.url = listen(move |request| tsa.answer(request));
@@ -81,17 +83,20 @@ fn proven_time(db: &Db, key: &str, authority: &Authority) -> Option<Timestamp> {
 
 #[test]
 fn a_receipt_proves_the_first_time_after_later_stamps_a_rotation_and_restores() {
-    let (dir, tsa) = (tempfile::tempdir().unwrap(), Tsa::sound());
+    let dir = tempfile::tempdir().unwrap();
+    let tsa = Tsa::sound();
     let [data, backup, again, cut] =
         ["data", "backup", "again", "cut"].map(|it| dir.path().join(it));
-    let (db, authority) = (Db::open(&data).unwrap(), tsa.certificate());
+    let db = Db::open(&data).unwrap();
+    let authority = tsa.certificate();
     let events = db.create_collection("events", Default::default()).unwrap();
     let mut served = Served::whole(&db, stamping(dir.path(), tsa));
     let stamp = |key: &str| {
         events.insert((key, doc! {})).unwrap();
         wait::until_some("there is a time stamp", || proven_time(&db, key, &authority))
     };
-    let (first, second) = (stamp("e-1"), stamp("e-2"));
+    let first = stamp("e-1");
+    let second = stamp("e-2");
     assert!(first.micros() < second.micros());
     assert_eq!(proven_time(&db, "e-1", &authority), Some(first));
 
@@ -149,8 +154,10 @@ fn a_receipt_proves_the_first_time_after_later_stamps_a_rotation_and_restores() 
 
 #[test]
 fn receipts_have_a_witness_and_the_first_time_while_the_log_grows_all_the_time() {
-    let (dir, tsa) = (tempfile::tempdir().unwrap(), Tsa::sound());
-    let (db, authority) = (Db::open(dir.path().join("data")).unwrap(), tsa.certificate());
+    let dir = tempfile::tempdir().unwrap();
+    let tsa = Tsa::sound();
+    let db = Db::open(dir.path().join("data")).unwrap();
+    let authority = tsa.certificate();
     let events = db.create_collection("events", Default::default()).unwrap();
     events.insert(("e-1", doc! {})).unwrap();
     let logs = dir.path().join("logs");
@@ -163,7 +170,8 @@ fn receipts_have_a_witness_and_the_first_time_while_the_log_grows_all_the_time()
     };
     let runtime = Runtime::new().unwrap();
     let witness = runtime.block_on(Witness::start(&options, &Host::real())).unwrap();
-    let (mut config, key) = (stamping(dir.path(), tsa), witness.verifiers()[0].to_string());
+    let mut config = stamping(dir.path(), tsa);
+    let key = witness.verifiers()[0].to_string();
     config.witness.witnesses = vec![format!("http://{} {key}", witness.address())];
     let keys = VerifierKeys::parse(&format!("{}\n{key}", db.verifier_key().unwrap())).unwrap();
     events.checkpoint().unwrap();
@@ -188,7 +196,8 @@ fn receipts_have_a_witness_and_the_first_time_while_the_log_grows_all_the_time()
 #[test]
 fn the_records_of_time_stamps_need_none_themselves() {
     let db = Db::open(":memory:").unwrap();
-    let (system, database) = (db.collection("_system"), db.database());
+    let system = db.collection("_system");
+    let database = db.database();
     let line = timestamp_line("tsa.example", vec![1]).unwrap();
     let note = Note::parse(&system.checkpoint().unwrap()).unwrap();
     assert!(database.timestamps().is_due("_system").unwrap());
@@ -202,8 +211,10 @@ fn the_records_of_time_stamps_need_none_themselves() {
 
 #[test]
 fn a_missing_certificate_raises_an_alert_until_it_is_there_and_a_stored_time_stamp_is_kept() {
-    let (dir, tsa) = (tempfile::tempdir().unwrap(), Tsa::sound());
-    let (db, authority) = (Db::open(dir.path().join("data")).unwrap(), tsa.certificate());
+    let dir = tempfile::tempdir().unwrap();
+    let tsa = Tsa::sound();
+    let db = Db::open(dir.path().join("data")).unwrap();
+    let authority = tsa.certificate();
     let events = db.create_collection("events", Default::default()).unwrap();
     events.insert(("e-1", doc! {})).unwrap();
     // This is how earlier builds have stored a time stamp.
@@ -216,7 +227,8 @@ fn a_missing_certificate_raises_an_alert_until_it_is_there_and_a_stored_time_sta
     events.insert(("e-2", doc! {})).unwrap();
     events.checkpoint().unwrap();
 
-    let (mut config, later) = (stamping(dir.path(), tsa), dir.path().join("later.pem"));
+    let mut config = stamping(dir.path(), tsa);
+    let later = dir.path().join("later.pem");
     config.timestamp.certificate = later.to_str().unwrap().to_owned();
     let mut served = Served::whole(&db, config);
     let has_alert =
@@ -231,7 +243,8 @@ fn a_missing_certificate_raises_an_alert_until_it_is_there_and_a_stored_time_sta
 
 #[test]
 fn a_new_time_stamp_with_a_distant_time_raises_an_alert() {
-    let (dir, tsa) = (tempfile::tempdir().unwrap(), Tsa::sound());
+    let dir = tempfile::tempdir().unwrap();
+    let tsa = Tsa::sound();
     let mut config = stamping(dir.path(), Tsa::sound());
     std::fs::copy(tsa.0.path().join("tsa.pem"), dir.path().join("ca.pem")).unwrap();
     config.timestamp.url = listen(move |request| {

@@ -45,7 +45,8 @@ impl Counter {
                     "the copies differ: {found:?}"
                 );
                 self.note(found[0]);
-                (self.lowest, self.highest) = (found[0] + 1, found[0] + 1);
+                self.lowest = found[0] + 1;
+                self.highest = found[0] + 1;
                 self.increments += 1;
             }
             Err(Code::Timeout | Code::Unavailable) => self.highest = self.highest.max(found[0] + 1),

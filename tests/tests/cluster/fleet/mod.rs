@@ -118,7 +118,8 @@ impl Fleet {
     /// Cuts the power of a node.
     fn crash(&mut self, node: u64) {
         self.switch.state().disconnect(node);
-        let (mode, seed) = (CrashMode::HONEST[self.dice.below(4) as usize], self.dice.bits());
+        let mode = CrashMode::HONEST[self.dice.below(4) as usize];
+        let seed = self.dice.bits();
         let disk = &mut self.machines.get_mut(&node).unwrap().disk;
         let left = disk.crash_image(mode, seed);
         disk.crash_at(disk.ops());

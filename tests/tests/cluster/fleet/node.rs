@@ -67,9 +67,11 @@ pub struct Replica {
 impl Replica {
     /// `root` is the Raft node of group 0 on the same node.
     fn start(switch: &Switch, db: Db, id: ReplicaId, root: Option<&Raft>) -> Result<Replica> {
-        let (waiting, database) = (switch.waiting.clone(), db.database());
+        let waiting = switch.waiting.clone();
+        let database = db.database();
         let network = switch.state().networks[&database.shard.env.group].clone();
-        let (log, announced) = (founding::open_log(db.database())?, Announced::default());
+        let log = founding::open_log(db.database())?;
+        let announced = Announced::default();
         let start = Start {
             number: id,
             config: consensus::config(&Timing::default())?,
@@ -96,7 +98,8 @@ impl Replica {
         weather.nodes.insert(id, raft.clone());
         weather.started.insert(id, (log.clone(), returning.probation().clone()));
         drop(weather);
-        let (asking, reporting) = (network.clone(), network.clone());
+        let asking = network.clone();
+        let reporting = network.clone();
         waiting.run_later(async move {
             let ask = |other| {
                 let network = asking.clone();
@@ -195,12 +198,14 @@ impl Node {
             if !replica.finish_opening()? {
                 continue;
             }
-            let (database, lead) = (replica.db.database().clone(), replica.lead.clone());
+            let database = replica.db.database().clone();
+            let lead = replica.lead.clone();
             if let Some(hub) = &self.hub {
                 hub.add_replica(*group, replica.id, database, lead);
                 continue;
             }
-            let (node, switch) = (self.number, self.switch.clone());
+            let node = self.number;
+            let switch = self.switch.clone();
             let port = Arc::new(Port { node, root: Arc::downgrade(&database), switch });
             let hub = self.hub.insert(Hub::new(node, database, lead, port));
             self.switch.state().hubs.insert(node, Arc::downgrade(hub));
@@ -237,7 +242,8 @@ impl Node {
         }
         let db = folder.options.create(false).as_member().open(folder.dir)?;
         let replica = Replica::start(&self.switch, db, id, Some(&self.replicas[&0].raft))?;
-        let (database, log) = (replica.db.database().clone(), replica.log.clone());
+        let database = replica.db.database().clone();
+        let log = replica.log.clone();
         hub.survivors.note_started(
             group,
             Some(StartedReplica { id, database, log, lead: replica.lead.clone() }),

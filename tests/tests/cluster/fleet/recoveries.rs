@@ -67,7 +67,8 @@ impl Fleet {
 
     /// Lets a stopped node join the recovered cluster, with its replicas of further groups.
     fn rejoin(&mut self, node: u64) {
-        let (options, root) = (self.options(node), self.leader(0));
+        let options = self.options(node);
+        let root = self.leader(0);
         prepare_to_rejoin(FOLDER.as_ref(), &options).unwrap();
         let new = NewNode { member: member(node), ..NewNode::default() };
         let number = assign_number(root.database(), &[STALE].into(), &new).unwrap();
@@ -166,7 +167,8 @@ fn records_that_a_stale_copy_got_after_the_recovery_are_only_deleted_if_they_are
     fleet.move_to("a", 1);
     fleet.continue_with_stale_node(None);
     fleet.rejoin(3);
-    let (root, before) = (fleet.root().unwrap(), fleet.examine(1));
+    let root = fleet.root().unwrap();
+    let before = fleet.examine(1);
     assert!(!before.deletes_records());
 
     // The record arrives between the comparison of the copies and the deletion.
@@ -204,7 +206,8 @@ fn a_stale_replica_repeats_the_erasures_of_a_file() {
     }
     let file = fleet.whole().erasures().unwrap();
     assert_eq!(fleet.continue_with_stale_node(Some(&file)), 1);
-    let (root, loss) = (fleet.root().unwrap(), fleet.examine(1));
+    let root = fleet.root().unwrap();
+    let loss = fleet.examine(1);
     assert_eq!(
         loss.execute(&root, false, Some("other")).unwrap_err().code(),
         Code::InvalidArgument

@@ -94,7 +94,8 @@ impl Engine {
             });
         let commits = !roll_back && !conflict;
         self.now += 1;
-        let (lists, registers) = (&mut self.lists, &mut self.registers);
+        let lists = &mut self.lists;
+        let registers = &mut self.registers;
         for cells in registers.values_mut().chain(lists.values_mut()) {
             if commits {
                 let own = cells.iter_mut().filter(|cell| cell.by == by);
@@ -109,10 +110,12 @@ impl Engine {
 
 /// Runs `count` transactions, a few at a time, on an engine of `level`.
 fn simulate(level: Level, seed: u64, count: usize) -> History {
-    let (mut engine, mut dice) = (Engine::default(), Dice(seed));
+    let mut engine = Engine::default();
+    let mut dice = Dice(seed);
     let at_once = if level == Level::Serializable { 1 } else { 3 };
     let mut open: Vec<(usize, u64, u64, Vec<Op>)> = Vec::new();
-    let (mut begun, mut moment) = (0, 0);
+    let mut begun = 0;
+    let mut moment = 0;
     let mut history = History::default();
     while history.transactions.len() < count {
         moment += 1;

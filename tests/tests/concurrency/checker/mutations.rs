@@ -65,7 +65,8 @@ impl Store {
 
 /// Returns a serial history. The position of each transaction lies within its time span, and spans overlap.
 fn serial(seed: u64) -> History {
-    let (mut store, mut dice) = (Store::default(), Dice(seed));
+    let mut store = Store::default();
+    let mut dice = Dice(seed);
     let mut history = History::default();
     for id in 1..=TRANSACTIONS {
         let before = (store.registers.clone(), store.lists.clone());
@@ -404,7 +405,8 @@ fn serial_histories_that_overlap_in_time_are_accepted_and_refused_when_spoilt_in
         assert!(report.is_clean(), "seed {seed}: {}", good.explain(&report));
         let facts = facts(&good);
         for (place, (name, mutate, untimed, kind)) in MUTATIONS.iter().enumerate() {
-            let (mut spoilt, mut dice) = (good.clone(), Dice(seed ^ 0xfeed));
+            let mut spoilt = good.clone();
+            let mut dice = Dice(seed ^ 0xfeed);
             if mutate(&mut spoilt, &facts, &mut dice).is_none() {
                 continue;
             }

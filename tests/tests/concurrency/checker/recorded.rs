@@ -91,10 +91,12 @@ fn transact(store: &Mutex<Store>, recorder: &Recorder<Document>, process: u64, d
 
 #[test]
 fn threads_on_a_store_that_keeps_them_apart_are_recorded_as_such() {
-    let (store, recorder) = (Mutex::new(Store::default()), Recorder::new());
+    let store = Mutex::new(Store::default());
+    let recorder = Recorder::new();
     std::thread::scope(|scope| {
         for process in 0..4 {
-            let (store, recorder) = (&store, recorder.clone());
+            let store = &store;
+            let recorder = recorder.clone();
             scope.spawn(move || {
                 let mut dice = Dice(process);
                 (0..250).for_each(|_| transact(store, &recorder, process, &mut dice));
@@ -187,7 +189,8 @@ fn an_unacknowledged_revision_is_attributed_to_the_transaction_without_an_answer
 #[test]
 fn a_token_identifies_the_writer_of_a_document() {
     let aborted = kinds(|recorder| {
-        let (mut rolled_back, token) = (recorder.begin(1), recorder.token());
+        let mut rolled_back = recorder.begin(1);
+        let token = recorder.token();
         rolled_back.write("c", "x", token, ());
         let mut reader = recorder.begin(2);
         reader.read("c", "x", (1, token));

@@ -121,7 +121,8 @@ fn any_history(dice: &mut Dice) -> History {
     }
     let mut history = History::default();
     for index in 0..count {
-        let (mut ops, mut last) = (Vec::new(), Vec::new());
+        let mut ops = Vec::new();
+        let mut last = Vec::new();
         for key in KEYS {
             let versions = known.get(key).map_or(&[][..], Vec::as_slice);
             let foreign: Vec<Seen> =
@@ -131,7 +132,8 @@ fn any_history(dice: &mut Dice) -> History {
                 ops.push(Op::Read { key: key.to_owned(), seen });
             }
             for (_, seen) in versions.iter().filter(|(by, _)| *by == index) {
-                let (value, version) = (seen.value, Some(seen.version));
+                let value = seen.value;
+                let version = Some(seen.version);
                 last.push(Op::Write { key: key.to_owned(), value, version });
             }
         }
@@ -157,7 +159,8 @@ fn any_scan(dice: &mut Dice, index: usize, known: &BTreeMap<&str, Vec<(usize, Se
     let least = dice.below(3) as i64 * 100;
     let (from, to) = (KEYS[from].to_owned(), "x".to_owned());
     let predicate = Predicate::values(&from, &to, least, least + 199);
-    let (mut matched, mut unmatched) = (Vec::new(), Vec::new());
+    let mut matched = Vec::new();
+    let mut unmatched = Vec::new();
     for (key, versions) in known.iter().filter(|(key, _)| predicate.looks_at(key)) {
         let foreign: Vec<Seen> =
             versions.iter().filter(|(by, _)| *by != index).map(|(_, seen)| *seen).collect();
@@ -181,8 +184,8 @@ fn a_small_history_is_clean_exactly_if_some_serial_order_explains_it() {
         let orders = versions_of(&history);
         let report = history.check();
         let told = || format!("{}\n{history:?}", history.explain(&report));
-        let (any, in_time) =
-            (has_serial_order(&history, &orders, false), has_serial_order(&history, &orders, true));
+        let any = has_serial_order(&history, &orders, false);
+        let in_time = has_serial_order(&history, &orders, true);
         if report.undecided > 0 {
             // The checker may then miss an anomaly, but it must not report a false one.
             undecided += 1;

@@ -57,7 +57,8 @@ fn counters(at_once: u64, back: u64) -> History {
     let mut history = History::default();
     let key = |counter: u64| format!("{counter:02}");
     for id in 0..TRANSACTIONS {
-        let (own, other) = (id % 100, (id * 7 + 3) % 100);
+        let own = id % 100;
+        let other = (id * 7 + 3) % 100;
         let count = |counter: u64| (id + 99 - counter) / 100;
         let old = count(other).saturating_sub(back);
         let ops = vec![
@@ -130,7 +131,8 @@ fn ten_thousand_inserts_and_filters_are_judged_within_two_seconds() {
             1 => {
                 let group = group_of(id * 7);
                 let values = (0..id).filter(|value| group_of(*value) == group).collect();
-                let (predicate, matched) = (filter(group), found(values));
+                let predicate = filter(group);
+                let matched = found(values);
                 vec![Op::ReadWhere { predicate, matched, unmatched: Vec::new() }]
             }
             _ => {

@@ -130,7 +130,8 @@ fn conditions_compare_amounts_of_all_types_as_numbers() {
     for (function, expected) in [("min", cents.iter().min()), ("max", cents.iter().max())] {
         let equal = doc! { "v": { "$decimal": as_text(expected) } };
         let found = doc! { "v": total(&bills, function) };
-        let (equal, found) = (positions(&bills, equal), positions(&bills, found));
+        let equal = positions(&bills, equal);
+        let found = positions(&bills, found);
         assert!(!found.is_empty() && found.iter().all(|at| equal.contains(at)), "{function}");
     }
     assert_eq!(total(&bills, "sum"), cents_as_text(cents.iter().sum()).into());

@@ -91,7 +91,8 @@ fn add_reached(sqlite: &Connection) {
 
 /// One condition on a path through arrays.
 fn condition(chance: &mut Chance) -> Question {
-    let (path, value) = (*chance.pick(&PATHS), scalar(chance));
+    let path = *chance.pick(&PATHS);
+    let value = scalar(chance);
     let some = |test: &str| {
         format!("EXISTS (SELECT 1 FROM reached WHERE owner = t.key AND path = '{path}' AND {test})")
     };
@@ -116,7 +117,8 @@ fn condition(chance: &mut Chance) -> Question {
 #[test]
 fn generated_documents_with_arrays_of_objects_give_the_results_of_sqlite() {
     let seed = variable("BLOCKDB_SEED", 1);
-    let (mut chance, values) = (Chance(seed), values_of(&packages()));
+    let mut chance = Chance(seed);
+    let values = values_of(&packages());
     let folder = tempfile::tempdir().expect("a folder");
     let db = Db::open(folder.path()).expect("it opens");
     let records = db.create_collection("records", Default::default()).expect("a collection");

@@ -121,7 +121,8 @@ pub(super) fn compare_groups(
         if chance.below(3) > 0 {
             let question = ask(&mut chance);
             grouping.wanted.filter = question.filter.as_object().expect("an object").clone();
-            (condition, bound) = (question.sql, question.values);
+            condition = question.sql;
+            bound = question.values;
         }
         let mut sort = None;
         if chance.below(2) == 0 {

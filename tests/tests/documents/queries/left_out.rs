@@ -99,8 +99,8 @@ fn networks_and_patterns_match_in_lists_also_with_an_index_and_in_a_hold() {
     let values = r#"[["::1", "10.1.2.3"], "8.8.8.8, 10.1.2.3", "[\"10.1.2.3\"]", ["8.8.8.8"]]"#;
     for condition in [r#""$cidr":"10.0.0.0/8""#, r#""$regex":"10[.]""#, r#""$words":"10.0.0.0/8""#]
     {
-        let (records, filter) =
-            (of_values(&db, values, &[]), format!(r#"{{"v":{{{condition}}}}}"#));
+        let records = of_values(&db, values, &[]);
+        let filter = format!(r#"{{"v":{{{condition}}}}}"#);
         assert_eq!(found(&records, &filter, "$seq"), ("012".into(), 0), "{filter}");
         records.create_index("v", &["v"], Default::default()).unwrap();
         assert_eq!(found(&records, &filter, "$seq"), ("012".into(), 0), "{filter}");
@@ -123,7 +123,8 @@ fn a_boolean_as_text_gets_advice_and_is_held() {
 #[test]
 fn a_missing_field_is_reported_only_if_another_has_nearly_its_name() {
     let db = Db::open(":memory:").unwrap();
-    let (events, tally) = (of_values(&db, "[]", &[]), Tally::default());
+    let events = of_values(&db, "[]", &[]);
+    let tally = Tally::default();
     let messages = || Vec::from_iter(tally.take().into_iter().map(|it| it.message)).join("\n");
     let of_find = |filter: &str, sort: &str| {
         events.find(json(filter)).unwrap().sort(sort).unwrap().tallying(&tally).all().unwrap();
@@ -304,7 +305,8 @@ fn hours_count_the_event_times_that_are_only_days() {
 #[test]
 fn invalid_settings_of_the_event_time_are_refused() {
     let db = Db::open(":memory:").unwrap();
-    let (plain, timed) = (of_values(&db, "[]", &[]), of_values(&db, "[]", &[("time_field", "v")]));
+    let plain = of_values(&db, "[]", &[]);
+    let timed = of_values(&db, "[]", &[("time_field", "v")]);
     for (records, name, value, fault) in [
         (&plain, "time_zone", "UTC", "need the setting time_field"),
         (&timed, "time_zone", "Europe/Bern", "unknown time zone"),

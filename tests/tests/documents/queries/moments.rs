@@ -12,7 +12,8 @@ fn written(people: &Collection, steps: i64, revisions: bool) -> Result<Vec<Recor
     let mut records = Vec::new();
     for step in 0..steps {
         let key = format!("k{:02}", if revisions { step * 7 % 13 } else { step * 7 % STEPS });
-        let (team, size) = (step % 4, step * 31 % 17);
+        let team = step % 4;
+        let size = step * 31 % 17;
         let mut document = doc! { "team": team, "size": size, "tags": [step % 3, "all"] };
         if step % 11 == 5 {
             document = doc! { "team": team, "size": size, "left": true };
@@ -167,7 +168,8 @@ fn an_erased_personal_key_is_unknown_before_its_next_use() -> Result<()> {
     let users =
         db.create_collection("users", CollectionOptions::new().set("personal_keys", true))?;
     let erased = users.insert(("ada", doc! { "n": 1 }))?;
-    let (revisions, reason) = (ErasedRevisions::of(None, true), "test".to_owned());
+    let revisions = ErasedRevisions::of(None, true);
+    let reason = "test".to_owned();
     users.erase(&["ada"], &EraseOptions { revisions, reason, in_background: false })?;
     let next = users.insert(("ada", doc! { "n": 2 }))?;
     users.seal()?;

@@ -120,7 +120,8 @@ fn a_hold_on_a_name_with_dots_protects_and_counts_its_records() -> Result<()> {
     let (_db, events) = filled([span("pay"), span("read")])?;
     events.hold("case", &[], Some(&doc! { "attributes.gen_ai.tool.name": "pay" }))?;
     assert_eq!(events.holds()?[0].records, Some(1));
-    let (revisions, reason) = (ErasedRevisions::All, "test".to_owned());
+    let revisions = ErasedRevisions::All;
+    let reason = "test".to_owned();
     let options = EraseOptions { revisions, reason, in_background: false };
     assert_eq!(events.erase(&["0"], &options).expect_err("it is held").code(), Code::Retained);
     assert_eq!(events.erase(&["1"], &options)?.records, 1);
@@ -257,7 +258,8 @@ fn one_element_must_satisfy_all_operators_also_in_an_inner_array() -> Result<()>
 #[test]
 fn groups_beyond_the_memory_of_one_pass_are_exact() -> Result<()> {
     // With 100 values per group, 12,000 groups need more than 64 MiB.
-    let (all, some): (Vec<i64>, _) = ((0..12_000).collect(), [7, 5000, 11_999]);
+    let all: Vec<i64> = (0..12_000).collect();
+    let some = [7, 5000, 11_999];
     let (db, events) = filled([doc! { "tags": all }, doc! { "tags": some.to_vec() }])?;
     let top = Aggregate::new().by("$each(tags)").sort("-count").limit(4);
     let top = (0..100).fold(top, |top, n| top.sum(&format!("f{n}")));

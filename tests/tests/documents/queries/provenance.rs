@@ -168,7 +168,8 @@ fn transactions_feeds_and_holds_filter_by_actor() -> Result<()> {
 /// One line per change, with the actor of each field.
 fn described(changes: impl Iterator<Item = Result<Change>>) -> Result<Vec<String>> {
     let line = |change: Change| {
-        let (kind, key) = (change.kind.as_str(), change.key.as_deref().unwrap_or("?"));
+        let kind = change.kind.as_str();
+        let key = change.key.as_deref().unwrap_or("?");
         let mut line = format!("{kind} {key} by {}", change.actor.as_deref().unwrap_or("?"));
         for field in change.fields {
             let text = |value: Option<Value>| {

@@ -72,7 +72,8 @@ fn has_usable_index(events: &Collection) -> Result<bool> {
 }
 
 fn erase(events: &Collection, key: &str) -> Result<bool> {
-    let (revisions, reason) = (ErasedRevisions::All, "test".to_owned());
+    let revisions = ErasedRevisions::All;
+    let reason = "test".to_owned();
     Ok(events.erase(&[key], &EraseOptions { revisions, reason, in_background: false })?.is_removed)
 }
 
@@ -93,7 +94,8 @@ fn an_old_index_is_not_used_until_a_writer_has_rebuilt_it() -> Result<()> {
 
 #[test]
 fn a_crash_at_every_step_of_the_rebuild_leaves_right_results() -> Result<()> {
-    let (disk, images) = (golden(), Arc::new(Mutex::new(Vec::new())));
+    let disk = golden();
+    let images = Arc::new(Mutex::new(Vec::new()));
     let into = images.clone();
     disk.observe(Some(Arc::new(move |disk: &SimDisk, _| {
         let lost = disk.crash_image(CrashMode::M3, disk.ops());

@@ -37,7 +37,8 @@ fn phrase(chance: &mut Chance, documents: &[(String, Document)], field: &str) ->
 /// `$words` with one or two phrases, for all texts or for one field, which is mostly one of `usual`.
 fn condition(chance: &mut Chance, documents: &[(String, Document)], usual: &[&str]) -> Question {
     let fields = if chance.below(8) == 0 { &SEARCHED } else { usual };
-    let (field, is_everywhere) = (*chance.pick(fields), chance.below(6) == 0);
+    let field = *chance.pick(fields);
+    let is_everywhere = chance.below(6) == 0;
     let path = if is_everywhere { "*".to_owned() } else { format!("$.{field}*") };
     let one = format!("key IN (SELECT owner FROM texts WHERE text MATCH ? AND path GLOB '{path}')");
     let mut phrases = Vec::new();

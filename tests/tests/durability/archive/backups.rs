@@ -42,7 +42,8 @@ fn alone(site: &Site) -> Site {
 #[test]
 fn a_backup_is_restored_without_the_archive_and_loses_erased_documents_with_its_next_run() {
     for site in [Site::new(21), Site::encrypted(22)] {
-        let (db, is_plain) = (site.archived(200), site.machine.masters.is_empty());
+        let db = site.archived(200);
+        let is_plain = site.machine.masters.is_empty();
         assert_eq!(db.backup(BACKUP).unwrap().referred, 0);
         let requests = site.requests();
         assert_eq!((db.backup(BACKUP).unwrap().bytes, site.requests()), (0, requests));
@@ -75,7 +76,8 @@ fn a_lost_or_shortened_file_fails_the_next_backup_and_costs_a_restore_only_its_o
         [(&third, Some(10), 199), (&third, None, 150), (&tail, None, 150)]
     {
         let site = filled.snapshot();
-        let (disk, bytes) = (&site.machine.disk, site.machine.disk.read_file(path));
+        let disk = &site.machine.disk;
+        let bytes = site.machine.disk.read_file(path);
         disk.unlink(path).unwrap();
         cut_bytes.into_iter().for_each(|cut| disk.write_file(path, &bytes[..bytes.len() - cut]));
         let error = site.open().backup(BACKUP).unwrap_err();
@@ -147,7 +149,8 @@ fn a_backup_keeps_the_last_copy_of_a_lost_or_changed_object() {
 #[test]
 fn a_backup_with_references_fetches_no_archived_segment_and_drops_the_copies_that_it_has() {
     for site in [Site::new(1), Site::encrypted(2)] {
-        let (db, is_plain) = (archived_referring(&site, 200), site.machine.masters.is_empty());
+        let db = archived_referring(&site, 200);
+        let is_plain = site.machine.masters.is_empty();
         let read_bytes = site.stores.held().read_bytes;
         assert!(db.backup(BACKUP).unwrap().referred > 150);
         assert_eq!(site.stores.held().read_bytes, read_bytes);
@@ -173,7 +176,8 @@ fn a_restore_with_an_archive_gets_objects_of_its_own() {
     let site = Site::new(3);
     let db = site.archived(200);
     db.backup(BACKUP).unwrap();
-    let (before, objects) = (records(&db).unwrap(), site.stores.held().objects.clone());
+    let before = records(&db).unwrap();
+    let objects = site.stores.held().objects.clone();
     site.options().archive(at_once()).restore(BACKUP, "/restored", &[]).unwrap();
     let copy = site.options().archive(at_once()).open("/restored").unwrap();
     assert!(part(&copy).unwrap().segments + 1 >= part(&db).unwrap().segments);
@@ -275,7 +279,8 @@ fn all_records_around_a_lost_object_are_restored() {
     let in_object =
         records(&db).unwrap().into_iter().find(|it| it.seq > first as u64 && it.revision == 1);
     erase(&db, &in_object.unwrap().key);
-    let (file, name) = (db.erasures().unwrap(), site.names().remove(3));
+    let file = db.erasures().unwrap();
+    let name = site.names().remove(3);
     db.backup(BACKUP).unwrap();
     site.stores.held().objects.remove(&name);
     db.close().unwrap();

@@ -27,7 +27,8 @@ fn a_plain_archive_is_encrypted() {
 fn no_object_needs_the_earlier_master_key_after_a_rotation() {
     let first = Site::encrypted(2);
     first.archived(100).close().unwrap();
-    let (names, last) = (first.names(), with_masters(&first, &[2]));
+    let names = first.names();
+    let last = with_masters(&first, &[2]);
     let db = first.open();
     db.database().encryptor().rotate_master_key(master_key(2)).unwrap();
     last.stores.held().away_from = Some(0);

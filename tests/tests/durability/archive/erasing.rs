@@ -40,7 +40,8 @@ fn an_object_that_comes_back_with_an_erased_document_is_named() {
 fn an_erasure_replaces_one_object_and_keeps_all_proofs() {
     for site in [Site::new(1), Site::encrypted(2)] {
         let db = site.archived(200);
-        let (names, created) = (site.names(), site.stores.held().created);
+        let names = site.names();
+        let created = site.stores.held().created;
         erase(&db, "k17");
         assert_eq!(site.stores.held().created, created + 1);
         assert_eq!(site.names().iter().filter(|name| !names.contains(name)).count(), 1);
@@ -87,7 +88,8 @@ fn a_crash_at_every_step_of_an_erasure_is_completed_by_the_next_opening() {
 
 /// Continues the logs under new origins, and opens the database again.
 fn recovered(site: &Site) -> Db {
-    let (db, none) = (site.open(), &mut |_: &View| Ok(Positions::default()));
+    let db = site.open();
+    let none = &mut |_: &View| Ok(Positions::default());
     renew_logs(&db.database().shard, 5, &Directory::default(), none).unwrap();
     db.close().unwrap();
     site.open()
@@ -101,7 +103,8 @@ fn a_recovered_replica_repeats_what_was_removed_from_segments_that_it_has_not_mo
         create(&db);
         add(&db, 0..100);
         db.close().unwrap();
-        let (stale, db) = (site.copy(), site.open());
+        let stale = site.copy();
+        let db = site.open();
         archive(&db);
         match purges {
             true => drop(db.drop_collection("things", true).unwrap()),
@@ -121,7 +124,8 @@ fn a_recovered_replica_repeats_what_was_removed_from_segments_that_it_has_not_mo
 fn neither_side_of_a_recovery_changes_objects_until_one_takes_over() {
     let site = Site::new(15);
     site.archived(100).close().unwrap();
-    let (old, names) = (site.snapshot(), site.names());
+    let old = site.snapshot();
+    let names = site.names();
     let (new, old) = (recovered(&site), old.open());
     for db in [&new, &old] {
         assert!(db.drop_collection("things", true).unwrap_err().detail().contains("--take-over"));
@@ -162,7 +166,8 @@ fn a_late_replica_takes_an_object_only_when_it_has_the_erasure_that_explains_it(
     archive(&first.open());
     erase(&first.open(), "k17");
 
-    let (db, objects) = (local.open(), first.names());
+    let db = local.open();
+    let objects = first.names();
     take_over(&db);
     let error = db.database().archive().move_due(&mut || {}).unwrap_err();
     assert!(error.detail().contains("has no erasure of it"), "{error}");
@@ -257,7 +262,8 @@ fn a_recovery_refuses_an_empty_mount_point() {
     let site = Site::new(32);
     site.archived(100).close().unwrap();
     site.stores.held().objects.clear();
-    let (db, none) = (site.open(), &mut |_: &View| Ok(Positions::default()));
+    let db = site.open();
+    let none = &mut |_: &View| Ok(Positions::default());
     let error = renew_logs(&db.database().shard, 5, &Directory::default(), none).unwrap_err();
     assert!(error.detail().contains("mount it"), "{error}");
 }

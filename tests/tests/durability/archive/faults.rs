@@ -141,8 +141,10 @@ fn writers_leave_the_space_that_a_move_needs() {
 fn a_changed_swapped_or_missing_object_is_named() {
     for site in [Site::new(5), Site::encrypted(6)] {
         site.archived(150).close().unwrap();
-        let (names, sound) = (site.names(), site.stores.held().objects.clone());
-        let (name, other) = (&names[2], &names[3]);
+        let names = site.names();
+        let sound = site.stores.held().objects.clone();
+        let name = &names[2];
+        let other = &names[3];
         let object = &sound[name];
         let flipped =
             (0..object.len()).step_by(object.len() / 4).chain([object.len() - 1]).map(|at| {

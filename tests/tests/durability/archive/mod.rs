@@ -175,7 +175,8 @@ fn assert_clean(db: &Db) {
 
 /// The results of many kinds of reads.
 fn answers(db: &Db) -> Vec<Vec<Record>> {
-    let (things, all) = (db.collection("things"), records(db).unwrap());
+    let things = db.collection("things");
+    let all = records(db).unwrap();
     let find = |filter| things.find(filter).unwrap().sort("n").unwrap().all().unwrap();
     let mut answers = vec![
         things.scan(..).all().unwrap(),
@@ -198,7 +199,8 @@ fn archived_segments_give_the_same_answers_and_proofs_and_come_back() {
         create(&db);
         add(&db, 0..300);
         db.settle().unwrap();
-        let (before, local) = (answers(&db), db.collection("things").stats().unwrap().ledger_bytes);
+        let before = answers(&db);
+        let local = db.collection("things").stats().unwrap().ledger_bytes;
         assert_eq!(part(&db), None);
         db.close().unwrap();
 
@@ -236,7 +238,8 @@ fn a_record_costs_one_request_and_explain_counts_it() {
     let site = Site::new(3);
     site.archived(300).close().unwrap();
     for n in (10..200).filter(|n| n % 10 != 9).step_by(11) {
-        let (db, before) = (site.open(), site.requests());
+        let db = site.open();
+        let before = site.requests();
         db.collection("things").get(&format!("k{n}")).unwrap().unwrap();
         assert_eq!(site.requests() - before, 1, "record {n}");
     }
@@ -263,8 +266,8 @@ fn each_rule_moves_only_the_segments_that_are_due() {
     db.close().unwrap();
 
     let db = site.open_with(ArchiveSettings { after: String::new(), local_mb: 1, ..at_once() });
-    let (things, mut dice) =
-        (db.collection("things"), blockdb::internals::host::simulated::Dice::new(4));
+    let things = db.collection("things");
+    let mut dice = blockdb::internals::host::simulated::Dice::new(4);
     for n in 0..80 {
         let noise: String = (0..1500).map(|_| format!("{:016x}", dice.bits())).collect();
         things.put(&format!("large{n}"), doc! { "noise": noise }, None).unwrap();

@@ -41,7 +41,8 @@ pub(super) fn copy_objects(site: &Site, place: &str) {
 fn a_copy_of_the_folder_changes_no_object_until_it_takes_over() {
     let site = Site::new(1);
     site.archived(100).close().unwrap();
-    let (copy, objects) = (site.copy(), site.stores.held().objects.clone());
+    let copy = site.copy();
+    let objects = site.stores.held().objects.clone();
     let staging = copy.open();
     add(&staging, 100..200);
     for error in [try_erase(&staging, "k17").unwrap_err(), moving_error(&staging)] {
@@ -74,7 +75,8 @@ fn a_copy_of_the_folder_changes_no_object_until_it_takes_over() {
 fn a_copy_reads_all_but_the_document_that_the_owner_has_erased() {
     for site in [Site::new(2), Site::encrypted(3)] {
         site.archived(100).close().unwrap();
-        let (copy, db) = (site.copy(), site.open());
+        let copy = site.copy();
+        let db = site.open();
         let seq = db.collection("things").get("k17").unwrap().unwrap().seq;
         erase(&db, "k17");
         let staging = copy.open();
@@ -96,7 +98,8 @@ fn a_copy_reads_all_but_the_document_that_the_owner_has_erased() {
 fn a_copy_with_another_place_has_nothing_to_do_with_that_of_its_original() {
     let site = Site::new(13);
     site.archived(100).close().unwrap();
-    let (copy, objects) = (site.copy(), site.stores.held().objects.clone());
+    let copy = site.copy();
+    let objects = site.stores.held().objects.clone();
     archive(&copy.open_with(back()));
     let db = copy.open_with(ArchiveSettings { place: "s3://new".into(), ..at_once() });
     archive(&db);
@@ -111,7 +114,8 @@ fn a_copy_with_another_place_has_nothing_to_do_with_that_of_its_original() {
 fn a_copy_with_its_own_copy_of_the_objects_takes_over_only_these() {
     let site = Site::new(20);
     site.archived(100).close().unwrap();
-    let (copy, objects) = (site.copy(), site.stores.held().objects.clone());
+    let copy = site.copy();
+    let objects = site.stores.held().objects.clone();
     copy_objects(&site, "s3://new");
     let db = copy.open_with(ArchiveSettings { place: "s3://new".into(), ..at_once() });
     take_over(&db);
@@ -158,7 +162,8 @@ fn an_object_from_before_an_erasure_replaces_a_lost_one() {
         let old = site.stores.held().objects.clone();
         erase(&db, "k5");
         erase(&db, "k6");
-        let (before, lost) = (records(&db).unwrap(), site.names().remove(0));
+        let before = records(&db).unwrap();
+        let lost = site.names().remove(0);
         site.stores.held().objects.remove(&lost);
         site.stores.held().objects.insert(name.clone(), old[&name].clone());
         assert!(try_erase(&db, "k5").unwrap_err().detail().contains("--clean --yes"));
@@ -223,8 +228,10 @@ fn a_moved_folder_takes_over_its_former_places_too() {
 fn neither_of_two_snapshots_deletes_until_one_takes_over() {
     let site = Site::new(4);
     site.archived(100).close().unwrap();
-    let (twin, names) = (site.snapshot(), site.names());
-    let (first, second) = (twin.open(), site.open());
+    let twin = site.snapshot();
+    let names = site.names();
+    let first = twin.open();
+    let second = site.open();
     archive(&first);
     assert!(moving_error(&second).detail().contains("two copies"));
     for db in [&first, &second] {
@@ -274,8 +281,8 @@ fn an_erasure_removes_interrupted_writes_and_the_versions_of_deleted_objects() {
     let site = Site::new(8);
     site.archived(100).close().unwrap();
     let name = site.names().remove(0);
-    let (content, shelf) =
-        (site.stores.held().objects[&name].clone(), name.rsplit_once('/').unwrap().0);
+    let content = site.stores.held().objects[&name].clone();
+    let shelf = name.rsplit_once('/').unwrap().0;
     site.stores.held().remains.insert(format!("{shelf}/.blockdb-put-1"), content);
     let db = site.open();
     erase(&db, "k5");

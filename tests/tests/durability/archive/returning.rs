@@ -23,7 +23,8 @@ fn a_repair_keeps_the_erasures_that_it_cannot_read() {
     erase(&db, "k5");
     add(&db, 30..300);
     archive(&db);
-    let (count, file) = (db.collection("things").count().unwrap(), db.erasures().unwrap());
+    let count = db.collection("things").count().unwrap();
+    let file = db.erasures().unwrap();
     db.close().unwrap();
 
     let share = std::mem::take(&mut site.stores.held().objects);

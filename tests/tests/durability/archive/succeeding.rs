@@ -29,7 +29,8 @@ fn an_independent_copy_that_is_moved_leaves_its_original_alone() {
     let db = site.archived(100);
     db.backup("/original").unwrap();
     db.close().unwrap();
-    let (copy, objects) = (site.copy(), site.stores.held().objects.clone());
+    let copy = site.copy();
+    let objects = site.stores.held().objects.clone();
     archive(&copy.open_with(back()));
     let db = copy.open_with(new_place());
     archive(&db);

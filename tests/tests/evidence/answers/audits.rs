@@ -101,7 +101,8 @@ fn personal(forge: &mut Forge, erased: &[u64]) {
 
 /// Two records expire, and one is erased. The facts count `records`, up to the time of the expired ones plus `later_us`.
 fn expire(forge: &mut Forge, records: u64, later_us: i64) {
-    let (positions, reason) = ([2, 3].into_iter().collect(), "older than 30 days".to_owned());
+    let positions = [2, 3].into_iter().collect();
+    let reason = "older than 30 days".to_owned();
     let erasure = Erasure { positions, records: 2, keys: 0, reason };
     let seq = forge.add(LeafKind::Erasure, &erasure.to_document().unwrap());
     forge.erasures.add(seq, &erasure);
@@ -274,12 +275,14 @@ fn an_audit_that_continues_needs_no_erased_record_again_and_remembers_what_was_r
 
 #[test]
 fn the_signature_of_an_auditor_holds_only_for_its_statement_and_its_log() {
-    let (mut forge, mut fork) = (small(), small());
+    let mut forge = small();
+    let mut fork = small();
     fork.open[2].prev_seq = Some(1);
     let first = forge.state(&definitions(), &[]);
     let [Finding::Right(audited)] = round(&forge)[..] else { panic!("the statement is right") };
     let second = forge.state(&definitions(), &[]);
-    let (auditor, other) = (&forge.signers.older, &forge.signers.log);
+    let auditor = &forge.signers.older;
+    let other = &forge.signers.log;
     let audits = format!("torn{}", audited.sign(auditor).unwrap()).replace('\n', "\r\n");
     let keys = VerifierKeys::parse(&forge.signers.file()).unwrap();
     let check = |forge: &Forge, stated, signer: &dyn Signer| {

@@ -55,10 +55,12 @@ pub struct Forge {
 impl Forge {
     /// A log with its first leaf. All logs have the same keys.
     pub fn new(collection: u8) -> Forge {
-        let (disk, dir, mut chance) =
-            (Arc::new(SimDisk::new()), PathBuf::from("log"), Chance::new(56));
+        let disk = Arc::new(SimDisk::new());
+        let dir = PathBuf::from("log");
+        let mut chance = Chance::new(56);
         disk.create_dir(&dir).unwrap();
-        let (pool, cache) = (Arc::new(FilePool::new(disk, 64)), Arc::new(BlockCache::new(1 << 20)));
+        let pool = Arc::new(FilePool::new(disk, 64));
+        let cache = Arc::new(BlockCache::new(1 << 20));
         let folder = Folder::new(pool.clone(), dir.join("maps"), [collection; 16]);
         let ledger = Ledger::open(
             pool.clone(),
@@ -69,7 +71,8 @@ impl Forge {
             LedgerPosition::default(),
         );
         ledger.cut().unwrap();
-        let (signers, (open, erasures, newest)) = (Signers::new(&mut chance), Default::default());
+        let signers = Signers::new(&mut chance);
+        let (open, erasures, newest) = Default::default();
         let mut forge = Forge {
             ledger,
             open,
@@ -97,7 +100,8 @@ impl Forge {
 
     /// Adds a leaf without a key, and returns its position.
     pub fn add(&mut self, kind: LeafKind, body: &Document) -> u64 {
-        let (salt, body) = (self.chance.bytes(), body.as_bytes().to_vec());
+        let salt = self.chance.bytes();
+        let body = body.as_bytes().to_vec();
         self.open.push(Draft { kind, key: None, prev_seq: None, salt, body });
         self.size() + self.open.len() as u64 - 1
     }
@@ -142,8 +146,8 @@ impl Forge {
 
     /// Ends the block, and returns the size of the log.
     pub fn seal(&mut self) -> u64 {
-        let (time_us, open) =
-            (1_795_496_400_000_000 + self.size() as i64, std::mem::take(&mut self.open));
+        let time_us = 1_795_496_400_000_000 + self.size() as i64;
+        let open = std::mem::take(&mut self.open);
         let mut leaves = open.iter().map(|draft| {
             let is_record = draft.kind == LeafKind::Record;
             PendingLeaf {
@@ -180,7 +184,8 @@ impl Forge {
 
     /// The run with the entries that `edit` leaves. It hashes those again whose `chain` it has set to zeros.
     pub fn forged(&self, run: &Run, edit: impl FnOnce(&mut Entries)) -> Arc<Run> {
-        let (mut scan, mut entries) = (Scan::new(run).unwrap(), Entries::new());
+        let mut scan = Scan::new(run).unwrap();
+        let mut entries = Entries::new();
         while scan.advance().unwrap() {
             entries.push((scan.get().0.value.to_vec(), *scan.get().1));
         }
@@ -276,7 +281,8 @@ impl Forge {
         question: &Question,
         records_max: usize,
     ) -> Answer {
-        let (head, mut pages) = (self.head(stated, map, question), Vec::new());
+        let head = self.head(stated, map, question);
+        let mut pages = Vec::new();
         let mut checker = Checker::new(&head, &self.checkpoint(self.size())).unwrap();
         while !checker.is_complete() {
             let page = self.page(&stated.runs[map], question, checker.rest().clone(), records_max);

@@ -41,7 +41,8 @@ fn definitions() -> Vec<Definition> {
 }
 
 fn order(n: i64, customer: i64) -> Document {
-    let (amount, at) = (format!("{n}.25"), format!("2026-01-{:02}T12:00:00+01:00", n + 1));
+    let amount = format!("{n}.25");
+    let at = format!("2026-01-{:02}T12:00:00+01:00", n + 1);
     match n % 2 {
         0 => {
             doc! { "n": n, "customer": customer, "amount": amount, "at": at, "to": { "city": "Oslo" } }
@@ -74,8 +75,10 @@ fn keys_between(low: &str, high: &str) -> Question {
 
 impl Shop {
     fn new(collection: u8) -> Shop {
-        let (mut forge, mut firsts, mut seven, mut ends) =
-            (Forge::new(collection), Vec::new(), Vec::new(), Vec::new());
+        let mut forge = Forge::new(collection);
+        let mut firsts = Vec::new();
+        let mut seven = Vec::new();
+        let mut ends = Vec::new();
         for n in 0..20 {
             firsts.push(forge.put(&format!("k{n:02}"), order(n, n % 5)));
             if n >= 7 && n % 3 == 1 {
@@ -94,7 +97,8 @@ impl Shop {
     }
 
     fn case(&self, name: &str, answer: &Answer) -> Case {
-        let (keys, question) = (self.forge.signers.file(), answer.head.question.clone());
+        let keys = self.forge.signers.file();
+        let question = answer.head.question.clone();
         Case {
             name: name.to_owned(),
             answer: answer.encode(),
@@ -151,7 +155,8 @@ type Truth = (Case, Vec<u64>, Option<(u64, String)>);
 pub fn truths() -> Vec<Truth> {
     let shop = Shop::new(1);
     let Shop { firsts, seven, moved, forge, stated, .. } = &shop;
-    let (of, newest) = (|ns: &[usize]| ns.iter().map(|n| firsts[*n]).collect::<Vec<_>>(), seven[4]);
+    let of = |ns: &[usize]| ns.iter().map(|n| firsts[*n]).collect::<Vec<_>>();
+    let newest = seven[4];
     let records = |filter| question(filter, Form::Records);
     let noon = Timestamp::parse("2026-01-02T11:00:00Z").unwrap();
     let lists = [
@@ -216,7 +221,8 @@ pub fn truths() -> Vec<Truth> {
     ];
     let mut truths = Vec::new();
     for (name, map, question, seqs) in lists {
-        let (whole, short) = (shop.answer(map, &question), forge.answer(stated, map, &question, 2));
+        let whole = shop.answer(map, &question);
+        let short = forge.answer(stated, map, &question, 2);
         truths.extend(
             (short != whole)
                 .then(|| (shop.case(&format!("{name}, in pages"), &short), seqs.clone(), None)),
@@ -269,7 +275,9 @@ fn hide(page: &mut Page, is_hidden: impl Fn(u64, u64) -> bool) {
 }
 
 fn entries(shop: &Shop) -> Vec<Case> {
-    let (firsts, seven, three) = (&shop.firsts, &shop.seven, keys_between("k00", "k02"));
+    let firsts = &shop.firsts;
+    let seven = &shop.seven;
+    let three = keys_between("k00", "k02");
     let mut lies = vec![
         shop.relabelled(
             "1 the first entry becomes a neighbour",
@@ -374,7 +382,8 @@ fn cut(entry: &mut ShownEntry, length: usize) {
 }
 
 fn neighbours(shop: &Shop) -> Vec<Case> {
-    let (one, seven) = (key_bound("k01"), &shop.seven);
+    let one = key_bound("k01");
+    let seven = &shop.seven;
     let beyond = shop.window(after(&one.bytes)..key_bound("k015"));
     let beyond = Page { from: one.clone(), to: after(&one.bytes), ..beyond };
     vec![
@@ -442,7 +451,8 @@ fn pages(shop: &Shop) -> Vec<Case> {
         edit(&mut answer.pages);
         shop.case(name, &answer)
     };
-    let (low, middle) = (key_bound("k07"), Bound { seq: shop.seven[1], ..key_bound("k07") });
+    let low = key_bound("k07");
+    let middle = Bound { seq: shop.seven[1], ..key_bound("k07") };
     let earlier = as_of(keys_between("k", "k9"), shop.firsts[2]);
     vec![
         edited("15 the first page is missing", &|pages| drop(pages.remove(0))),
@@ -486,15 +496,14 @@ fn pages(shop: &Shop) -> Vec<Case> {
 }
 
 fn questions(shop: &Shop) -> Vec<Case> {
-    let (wide, narrow) = (keys_between("k00", "k02"), keys_between("k00", "k01"));
+    let wide = keys_between("k00", "k02");
+    let narrow = keys_between("k00", "k01");
     let other = |name: &str, map, asked: Question, shown: &Question| Case {
         question: asked,
         ..shop.case(name, &shop.answer(map, shown))
     };
-    let (totals, ranged) = (
-        customer(2, Form::Totals),
-        question(doc! { "customer": 2, "n": { "$lt": 10 } }, Form::Totals),
-    );
+    let totals = customer(2, Form::Totals);
+    let ranged = question(doc! { "customer": 2, "n": { "$lt": 10 } }, Form::Totals);
     vec![
         other("18 a narrower filter", KEYS, wide.clone(), &narrow),
         other("18 totals instead of records", CUSTOMERS, customer(2, Form::Records), &totals),
@@ -537,8 +546,8 @@ fn questions(shop: &Shop) -> Vec<Case> {
 }
 
 fn unused(shop: &Shop) -> Vec<Case> {
-    let (one, whole) =
-        (key("k01"), shop.case("26 bytes after the last page", &shop.answer(KEYS, &key("k01"))));
+    let one = key("k01");
+    let whole = shop.case("26 bytes after the last page", &shop.answer(KEYS, &key("k01")));
     vec![
         shop.edited("26 a hash of a run", KEYS, &one, |it| it.pages[0].runs[0].path.push([0; 32])),
         shop.edited("26 a hash of the head", KEYS, &one, |it| it.head.path.push([0; 32])),
@@ -659,7 +668,8 @@ fn statements() -> Vec<Case> {
 
 /// True windows of maps in which a query would also find values of another kind.
 fn kinds() -> Vec<Case> {
-    let (text, time) = ("2026-01-02T12:00:00Z", Timestamp::from_micros(1_767_355_200_000_000));
+    let text = "2026-01-02T12:00:00Z";
+    let time = Timestamp::from_micros(1_767_355_200_000_000);
     let lies = [
         (
             "a range of numbers next to decimal text",
@@ -681,10 +691,11 @@ fn kinds() -> Vec<Case> {
         ),
     ];
     let lie = |(name, filter, document): (&str, Document, Document)| {
-        let (mut shop, map) = (Shop::new(1), Definition::new(&["v"], None).unwrap());
+        let mut shop = Shop::new(1);
+        let map = Definition::new(&["v"], None).unwrap();
         shop.forge.put("v", document);
-        let (stated, asked) =
-            (shop.forge.state(std::slice::from_ref(&map), &[]), question(filter, Form::Records));
+        let stated = shop.forge.state(std::slice::from_ref(&map), &[]);
+        let asked = question(filter, Form::Records);
         let window = asked.window(&map, &[Kinds::default()]).unwrap();
         let pages = vec![shop.forge.page(&stated.runs[0], &asked, window, 100)];
         shop.case(
@@ -723,11 +734,10 @@ fn a_receipt_refutes_an_answer_that_leaves_its_record_out() {
         vec![shop.forge.forged(&runs[0], |all| all.retain(|entry| entry.1.seq != omitted))]
     };
     let runs = vec![without(&mut shop, KEYS), without(&mut shop, CUSTOMERS)];
-    let (false_one, forge) = (shop.forge.state_with(runs, |_| {}), &shop.forge);
-    let (leaf, path) = (
-        forge.show(&[omitted]).0.remove(0),
-        inclusion_path(&forge.ledger.tiles(), omitted, forge.size()),
-    );
+    let false_one = shop.forge.state_with(runs, |_| {});
+    let forge = &shop.forge;
+    let leaf = forge.show(&[omitted]).0.remove(0);
+    let path = inclusion_path(&forge.ledger.tiles(), omitted, forge.size());
     let receipt = Receipt::new(
         leaf.leaf,
         &TlogProof::new(omitted, path.unwrap(), forge.note(forge.size())).unwrap(),

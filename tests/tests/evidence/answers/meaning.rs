@@ -37,7 +37,8 @@ fn provable(options: CollectionOptions) -> (Machine, Db) {
 #[test]
 fn an_idle_collection_answers_up_to_the_present_and_grows_only_when_it_is_asked() {
     let (machine, db) = provable(CollectionOptions::new());
-    let (first, before) = (ask(&db).claim, size(&db));
+    let first = ask(&db).claim;
+    let before = size(&db);
     machine.clock.advance_us(59_000_000);
     assert_eq!(ask(&db).claim, first);
     machine.clock.advance_us(90 * DAY_US);
@@ -83,7 +84,8 @@ fn expiry_is_shown_with_its_end_apart_from_other_erasures() {
     let options = EraseOptions { reason: "asked".to_owned(), ..Default::default() };
     pay.erase(&["awkward"], &options).unwrap();
 
-    let (claim, mut assessment) = (ask(&db).claim, Assessment::default());
+    let claim = ask(&db).claim;
+    let mut assessment = Assessment::default();
     let (records, until) = claim.facts.expired.unwrap();
     assert!(
         records == 3 && (0..1_000_000).contains(&(until.micros() - last.micros())),
@@ -107,8 +109,8 @@ fn an_answer_that_counts_ended_records_is_refused_and_its_facts_cannot_be_change
     let code = |filter, edit: fn(&mut Vec<u8>)| {
         let question = Question { filter, form: Form::Records, as_of_seq: None };
         let Answer { head, pages } = forge.answer(&stated, 0, &question, 9);
-        let ((leaves, path), mut note) =
-            (forge.show(&[seq]), Note::parse(&head.checkpoint).unwrap());
+        let (leaves, path) = forge.show(&[seq]);
+        let mut note = Note::parse(&head.checkpoint).unwrap();
         let mut line = LogFacts::line(&leaves, &path);
         edit(&mut line.signature);
         note.put(line).unwrap();
@@ -140,9 +142,10 @@ fn after_an_erasure_an_auditor_signs_each_map_that_it_can_still_build() {
         panic!("{findings:?}")
     };
 
-    let (signer, keys) =
-        (&forge.signers.older, VerifierKeys::parse(&forge.signers.file()).unwrap());
-    let (key, audits) = (Signer::verifier(signer).to_string(), right.sign(signer).unwrap());
+    let signer = &forge.signers.older;
+    let keys = VerifierKeys::parse(&forge.signers.file()).unwrap();
+    let key = Signer::verifier(signer).to_string();
+    let audits = right.sign(signer).unwrap();
     let options = AnswerOptions {
         auditor: Some(Auditor { key: &key, audits: &audits }),
         ..Default::default()
@@ -161,12 +164,13 @@ fn a_period_cannot_leave_out_a_record_without_the_leaf_that_erases_or_replaces_i
         }
         forge.seal();
     }
-    let (erasure, replacing) = (forge.erase(&[4]), 9);
+    let erasure = forge.erase(&[4]);
+    let replacing = 9;
     let time = Timestamp::from_micros(forge.ledger.read(3).unwrap().unwrap().time_us);
     let check = |seqs: &[u64], form| {
         let filter = doc! { "$time": { "$gte": time, "$lte": time } };
-        let (question, (leaves, path)) =
-            (Question { filter, form, as_of_seq: None }, forge.show(seqs));
+        let question = Question { filter, form, as_of_seq: None };
+        let (leaves, path) = forge.show(seqs);
         let head = Head { question, map: 0, checkpoint: String::new(), leaves, path, since: None };
         let period =
             Period::of(&period::decode(&period::encode(&head))?, &forge.checkpoint(forge.size()))?;

@@ -37,7 +37,9 @@ impl Case {
             ..CheckOptions::default()
         };
         let Question { filter, form, as_of_seq } = &self.question;
-        let (filter, form, as_of_seq) = (Some(filter), Some(*form), *as_of_seq);
+        let filter = Some(filter);
+        let form = Some(*form);
+        let as_of_seq = *as_of_seq;
         let options = AnswerOptions {
             log,
             filter,
@@ -79,8 +81,8 @@ impl Case {
 
 /// Compares a file of vectors with `lines`. With `BLOCKDB_WRITE_VECTORS`, writes it first.
 fn compare_file(name: &str, lines: impl Iterator<Item = Value>) {
-    let (path, text): (_, String) =
-        (folder().join(name), lines.map(|line| format!("{line}\n")).collect());
+    let path = folder().join(name);
+    let text: String = lines.map(|line| format!("{line}\n")).collect();
     if std::env::var_os("BLOCKDB_WRITE_VECTORS").is_some() {
         std::fs::write(&path, &text).unwrap();
     }
@@ -92,7 +94,8 @@ fn compare_file(name: &str, lines: impl Iterator<Item = Value>) {
 
 #[test]
 fn the_verifier_accepts_true_answers_and_refuses_every_lie() {
-    let (truths, lies) = (lies::truths(), lies::lies());
+    let truths = lies::truths();
+    let lies = lies::lies();
     for (case, seqs, totals) in &truths {
         let found = CheckedAnswer::of(
             case.check().unwrap_or_else(|error| panic!("{}: {error}", case.name)),

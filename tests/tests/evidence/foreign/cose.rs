@@ -34,7 +34,8 @@ fn accepts(input: &Value, keys: &Value) -> Option<()> {
     let (kind, proofs) = proofs.1.as_map()?.first()?;
     let proof = Cbor::from_slice(proofs.as_array()?.first()?.as_bytes()?).ok()?;
     let [first, second, path] = &proof.as_array()?[..] else { return None };
-    let (first, second) = (unsigned(first)?, unsigned(second)?);
+    let first = unsigned(first)?;
+    let second = unsigned(second)?;
     let path: Vec<Hash> = path
         .as_array()?
         .iter()

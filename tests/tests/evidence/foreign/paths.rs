@@ -31,12 +31,14 @@ fn accepts(input: &Value, includes: Includes, continues: Continues) -> Option<()
     let path = hashes(input, "path");
     let holds = match input.get("leaf") {
         Some(_) => {
-            let (index, size) = (number(input, "index"), number(input, "size"));
+            let index = number(input, "index");
+            let size = number(input, "size");
             includes(&bytes(input, "leaf"), index, size, &path, &hash(input, "root"))
         }
         None => {
             let (old, new) = (hash(input, "old_root"), hash(input, "new_root"));
-            let (old_size, new_size) = (number(input, "old_size"), number(input, "new_size"));
+            let old_size = number(input, "old_size");
+            let new_size = number(input, "new_size");
             continues((old_size, &old), (new_size, &new), &path)
         }
     };

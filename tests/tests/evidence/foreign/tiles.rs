@@ -62,7 +62,8 @@ impl TileReader for Files<'_> {
 pub fn believes(files: &BTreeMap<String, Vec<u8>>, keys: &Value, index: u64) -> Result<(), String> {
     let note = String::from_utf8_lossy(&files["checkpoint"]);
     let checkpoint = notes::checkpoint(&note, keys).ok_or("the checkpoint is not signed")?;
-    let (size, root) = (checkpoint.size(), *checkpoint.hash());
+    let size = checkpoint.size();
+    let root = *checkpoint.hash();
     let leaf = entry(files, size, index).ok_or("the bundle is short")?;
     let files = Files(files);
     let reader = TileHashReader::new(size, root, &files);

@@ -53,7 +53,8 @@ pub fn options(disk: &Arc<SimDisk>, clock: &SimClock) -> Options {
 
 /// The operator's options. The attacker has no access to the keys.
 pub fn with_keys(disk: &Arc<SimDisk>, clock: &SimClock) -> Options {
-    let (log, cose) = ("/elsewhere/log.key".into(), Some("/elsewhere/cose.key".into()));
+    let log = "/elsewhere/log.key".into();
+    let cose = Some("/elsewhere/cose.key".into());
     options(disk, clock).keys(KeySource::Files { log, cose })
 }
 
@@ -63,7 +64,8 @@ pub fn verified(db: &Db, options: &VerifyOptions) -> VerifyReport {
 
 impl Before {
     pub fn new() -> Before {
-        let (disk, clock) = (Arc::new(SimDisk::new()), SimClock::new(1_767_225_600_000_000));
+        let disk = Arc::new(SimDisk::new());
+        let clock = SimClock::new(1_767_225_600_000_000);
         for folder in ["/elsewhere", "/client"] {
             disk.create_dir(Path::new(folder)).expect("made");
         }

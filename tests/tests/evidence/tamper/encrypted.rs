@@ -62,7 +62,8 @@ fn is_encrypted(bytes: &[u8]) -> bool {
 
 /// The content of a file as the engine reads it. `None` if it cannot be decrypted.
 fn content(disk: &SimDisk, path: &Path) -> Option<Vec<u8>> {
-    let (files, random) = (Arc::new(disk.clone()), Arc::new(SimRandom::new(0)));
+    let files = Arc::new(disk.clone());
+    let random = Arc::new(SimRandom::new(0));
     let vfs = EncryptedVfs::new(files, random, master_key(MASTER));
     let file = vfs.open(path, Access::Read).ok()?;
     let mut bytes = vec![0; file.size().ok()? as usize];
@@ -115,7 +116,8 @@ fn changes(disk: &SimDisk, older: &SimDisk, path: &Path) -> Vec<Change> {
         other != path && other.extension() == path.extension() && other.parent() == path.parent()
     });
     for other in others.filter(|other| is_encrypted(&disk.read_file(other))) {
-        let (replacement, mut keyed) = (disk.read_file(&other), bytes.clone());
+        let replacement = disk.read_file(&other);
+        let mut keyed = bytes.clone();
         // The key is in the first page, and in another one if the file is long.
         for start in [0, KEY_COPY_PAGE * PAGE_BYTES] {
             if let Some(key) = keyed.get_mut(start..start + PREAMBLE_BYTES) {
@@ -163,7 +165,8 @@ fn exchanged_cut_and_earlier_parts_of_encrypted_files_are_named() {
     }
     let stride = if blockdb_tests::is_debug_build() { STRIDE } else { 1 };
     let chosen = all.iter().skip(seed() as usize % stride).step_by(stride);
-    let (mut faults, mut different) = (Vec::new(), 0);
+    let mut faults = Vec::new();
+    let mut different = 0;
     for change in chosen {
         match judge(&disk, change, &expected) {
             Ok(differs) => different += u32::from(differs),

@@ -55,7 +55,8 @@ fn erase(db: &Db, name: &str, key: &str) {
 
 #[test]
 fn later_backups_send_what_is_new_and_the_pieces_with_erased_documents() {
-    let (bucket, db) = (SimBucket::default(), marked(&options(&SimDisk::new())));
+    let bucket = SimBucket::default();
+    let db = marked(&options(&SimDisk::new()));
     // More than one piece.
     (0..13).for_each(|_| add_noise(&db, "b", 1 << 20));
     let first = back_up(&bucket, &db).unwrap();
@@ -79,7 +80,8 @@ fn later_backups_send_what_is_new_and_the_pieces_with_erased_documents() {
 
 #[test]
 fn erased_and_purged_documents_leave_all_states_and_dropped_ones_stay() {
-    let (bucket, db) = (SimBucket::default(), marked(&options(&SimDisk::new())));
+    let bucket = SimBucket::default();
+    let db = marked(&options(&SimDisk::new()));
     // The pieces are too long to be sent again for another reason.
     ["a", "b"].into_iter().for_each(|name| add_noise(&db, name, 300 << 10));
     let first_us = back_up(&bucket, &db).unwrap().time_us;
@@ -103,7 +105,8 @@ fn erased_and_purged_documents_leave_all_states_and_dropped_ones_stay() {
 
 #[test]
 fn an_attempt_after_an_outage_continues_with_the_pieces_of_the_last_one() {
-    let (bucket, db) = (SimBucket::default(), marked(&options(&SimDisk::new())));
+    let bucket = SimBucket::default();
+    let db = marked(&options(&SimDisk::new()));
     back_up(&bucket, &db).unwrap();
     add_noise(&db, "a", 300 << 10);
     // One call names only some of these, so the second call fails.
@@ -123,7 +126,8 @@ fn an_attempt_after_an_outage_continues_with_the_pieces_of_the_last_one() {
 
 #[test]
 fn a_changed_swapped_or_missing_object_is_named_and_a_missing_piece_is_sent_again() {
-    let (bucket, db) = (SimBucket::default(), marked(&options(&SimDisk::new())));
+    let bucket = SimBucket::default();
+    let db = marked(&options(&SimDisk::new()));
     back_up(&bucket, &db).unwrap();
     let objects = Vec::from_iter(bucket.content().objects.clone());
     let mut sent_again = 0;
@@ -190,7 +194,8 @@ impl Bucket for Replaced<'_> {
 #[test]
 fn a_restore_continues_if_the_next_backup_replaces_its_pieces() {
     for gets in 0..3 {
-        let (bucket, db) = (SimBucket::default(), marked(&options(&SimDisk::new())));
+        let bucket = SimBucket::default();
+        let db = marked(&options(&SimDisk::new()));
         back_up(&bucket, &db).unwrap();
         let replaced = Replaced { bucket: &bucket, db: &db, gets_left: Cell::new(gets) };
         let again = restored(&replaced, None).unwrap();
@@ -201,7 +206,8 @@ fn a_restore_continues_if_the_next_backup_replaces_its_pieces() {
 
 #[test]
 fn a_database_that_was_rolled_back_cannot_continue_its_backup() {
-    let (bucket, disk) = (SimBucket::default(), SimDisk::new());
+    let bucket = SimBucket::default();
+    let disk = SimDisk::new();
     marked(&options(&disk)).close().unwrap();
     let older = disk.process_crash_image();
     let db = options(&disk).open("/data").unwrap();
@@ -218,7 +224,8 @@ fn a_database_that_was_rolled_back_cannot_continue_its_backup() {
 
 #[test]
 fn the_next_backup_follows_the_encryption_and_the_master_key_of_its_database() {
-    let (bucket, disk) = (SimBucket::default(), SimDisk::new());
+    let bucket = SimBucket::default();
+    let disk = SimDisk::new();
     let [first, second] = [(); 2].map(|()| MasterKey::generate());
     let db = marked(&options(&disk));
     let plain_us = back_up(&bucket, &db).unwrap().time_us;

@@ -65,7 +65,8 @@ impl Life {
     fn take(&self, step: Step) -> Result<()> {
         let terms = |number: u64| &self.terms[number as usize];
         let legs = |account| [Leg { shard: 0, account, delta: DELTA }];
-        let (node, others) = (&self.node, [Share { shard: 1, digest: Some([1; 32]) }]);
+        let node = &self.node;
+        let others = [Share { shard: 1, digest: Some([1; 32]) }];
         match step {
             Step::Prepare(n) => node.prepare(terms(n), &legs(n)).map(drop),
             Step::Resolve(n, verdict) => {
@@ -77,7 +78,8 @@ impl Life {
                 // The crash has cut the log between the three entries of this step.
                 Some(own) => {
                     let shares = vec![Share { shard: 0, digest: Some(own.digest) }, others[0]];
-                    let (home, txn) = (node.participant(), terms(n).txn);
+                    let home = node.participant();
+                    let txn = terms(n).txn;
                     let (verdict, time_us) = home.decide(txn, Verdict::Commit, 1, shares)?;
                     home.resolve(txn, verdict, time_us).map(drop)
                 }
@@ -95,8 +97,10 @@ impl Life {
 
     /// Continues after `done` steps and a crash. No step that succeeded is repeated, so it must not have been lost.
     fn finish(&self, done: usize) -> Result<(), String> {
-        let (node, text) = (&self.node, |error: blockdb::Error| error.to_string());
-        let (prepared, locks) = (node.participant().prepared(), &node.db().database().locks);
+        let node = &self.node;
+        let text = |error: blockdb::Error| error.to_string();
+        let prepared = node.participant().prepared();
+        let locks = &node.db().database().locks;
         if locks.figures().detached != prepared.len() {
             return Err(format!("{prepared:?} are prepared, with {:?}", locks.figures()));
         }

@@ -193,7 +193,8 @@ impl Node {
         legs: &[Leg],
         log: impl FnOnce(Proposal, Box<dyn LockHolder>) -> Result<T>,
     ) -> Result<T> {
-        let (shard, locks) = (self.shard(), &self.db().database().locks);
+        let shard = self.shard();
+        let locks = &self.db().database().locks;
         let permit = shard.permit()?;
         let [accounts, transfers] = self.views()?;
         let trace = trace_of(terms.txn);
@@ -222,7 +223,8 @@ impl Node {
             let balance = balance_of(&Document::from_canonical(body)?)? + leg.delta;
             let body = doc! { "balance": balance };
             let record = record(&key, body.as_bytes(), self.salt());
-            let (revision, prev_seq) = (newest.rank + 1, Some(newest.seq));
+            let revision = newest.rank + 1;
+            let prev_seq = Some(newest.seq);
             batch.record(&NewRecord { revision, prev_seq, ..record });
         }
         batch.part(transfers.collection.id);

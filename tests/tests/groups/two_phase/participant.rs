@@ -129,7 +129,8 @@ fn commit_times_grow_from_resolve_to_resolve_so_that_a_resumed_feed_misses_nothi
         txn
     };
     let others = [2, 3].map(|account| Leg { shard: 0, account, delta: 5 });
-    let (first, second) = (prepare(1, &legs), prepare(2, &others));
+    let first = prepare(1, &legs);
+    let second = prepare(2, &others);
     // Both are decided at the same time, which is later than all commits of this shard.
     let decided_us = node.shard().snapshot().last_time_us + 60_000_000;
     let resolve =

@@ -181,10 +181,13 @@ fn balance_of(record: &Record) -> i64 {
 #[test]
 fn a_plain_reader_never_sees_an_answered_transaction_at_one_shard_and_not_at_another() {
     let threads = Threads::new();
-    let (answered, over) = (AtomicI64::new(BALANCE), AtomicBool::new(false));
+    let answered = AtomicI64::new(BALANCE);
+    let over = AtomicBool::new(false);
     std::thread::scope(|scope| {
         for reader in 0..2 {
-            let (threads, answered, over) = (&threads, &answered, &over);
+            let threads = &threads;
+            let answered = &answered;
+            let over = &over;
             scope.spawn(move || {
                 let mut dice = Dice::new(reader);
                 let mut newest = BALANCE;
@@ -217,7 +220,8 @@ fn a_reader_with_shared_locks_at_all_shards_sees_the_whole_sum() {
     let threads = Threads::new();
     let over = AtomicBool::new(false);
     std::thread::scope(|scope| {
-        let (threads, over) = (&threads, &over);
+        let threads = &threads;
+        let over = &over;
         let _over = Over(over);
         let writers: Vec<_> = (0..2)
             .map(|writer| {

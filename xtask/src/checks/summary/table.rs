@@ -27,7 +27,8 @@ pub struct Spent {
 
 /// Runs a part with `work`, and measures it. The part fails if it leaves a process behind.
 pub fn spend(part: Part, work: impl Fn(Part) -> anyhow::Result<()>) -> Spent {
-    let (started, compiled) = (Instant::now(), step::compiling());
+    let started = Instant::now();
+    let compiled = step::compiling();
     let (result, left) = leftovers::after(&part.name(), leftovers::GRACE, || work(part));
     let compiling = step::compiling() - compiled;
     let running = started.elapsed().saturating_sub(compiling);
@@ -57,7 +58,8 @@ fn judge(part: Part, result: anyhow::Result<()>) -> Outcome {
 /// if parts ran at the same time.
 pub fn print(spent: &[Spent], skipped: &[(String, String)], elapsed: Duration) {
     let row = |is_ok: bool, name: &str, compiling: Duration, running: Duration| {
-        let (compiling, running) = (terminal::seconds(compiling), terminal::seconds(running));
+        let compiling = terminal::seconds(compiling);
+        let running = terminal::seconds(running);
         terminal::row(is_ok, &format!("{name:<14} {compiling:>14} {running:>14}"));
     };
     let skip = |name: &str, reason: &str| terminal::skipped(&format!("{name:<14} {reason}"));

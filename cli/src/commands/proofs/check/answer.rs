@@ -120,7 +120,8 @@ impl Required {
             filter = Some(period.narrow_object(filter.unwrap_or_default())?);
         }
         let filter = filter.as_ref().map(Document::from_value).transpose()?;
-        let (auditor, receipt) = (self.auditor()?, self.receipt(keys)?);
+        let auditor = self.auditor()?;
+        let receipt = self.receipt(keys)?;
         let options = AnswerOptions {
             log,
             filter: filter.as_ref(),
@@ -182,7 +183,8 @@ impl Check {
         let mut stored = None;
         if let Some(state) = state.filter(|_| assessment.is_proven()) {
             let held = state.trust.held(&verdict.checkpoint.origin);
-            let (proof, replaces) = (head.since.as_ref(), verdict.replaces.as_ref());
+            let proof = head.since.as_ref();
+            let replaces = verdict.replaces.as_ref();
             stored = state.observe(&head.checkpoint, proof, replaces, &mut assessment)?;
             let size = held.map_or(0, |held| held.checkpoint().size);
             if let Err(old) = verdict.claim.require_for(size, self.of_answer.as_of_seq) {
@@ -218,7 +220,8 @@ pub(super) fn refusal(error: Error) -> Failure {
 pub(super) fn facts(verdict: &AnswerVerdict) -> Vec<(&'static str, String)> {
     let AnswerVerdict { claim, checkpoint, records, totals, .. } = verdict;
     let as_of = claim.question.as_of_seq.map(|seq| format!(", as of seq {seq}"));
-    let (filter, as_of) = (&claim.question.filter, as_of.unwrap_or_default());
+    let filter = &claim.question.filter;
+    let as_of = as_of.unwrap_or_default();
     let asked = match claim.question.form {
         Form::History => "all revisions",
         Form::Totals => "totals of the newest revisions",
@@ -234,7 +237,8 @@ pub(super) fn facts(verdict: &AnswerVerdict) -> Vec<(&'static str, String)> {
     let mut facts = vec![("question", question), ("result", result)];
     for found in records {
         if let Err((seq, reason)) = &found.content {
-            let (key, revision) = (&found.key, found.leaf.revision.unwrap_or(1));
+            let key = &found.key;
+            let revision = found.leaf.revision.unwrap_or(1);
             facts.push(("erased", format!("{key:?}, revision {revision}, at seq {seq}: {reason}")));
         }
     }

@@ -177,7 +177,8 @@ fn facts(evidence: &CheckedEvidence) -> Vec<(&'static str, String)> {
 
 /// [`json_field`] for a period, which has no statement. `erased` counts only its own records.
 pub(super) fn json_field_of_period(verdict: &PeriodVerdict) -> String {
-    let (period, question) = (&verdict.period, &verdict.period.question);
+    let period = &verdict.period;
+    let question = &verdict.period.question;
     let others = serde_json::json!({
         "origin": verdict.checkpoint.origin,
         "form": question.form.as_str(),
@@ -195,7 +196,8 @@ pub(super) fn json_field_of_period(verdict: &PeriodVerdict) -> String {
 /// The field `complete` of a line in JSON: some fields of the result of `check` for the answer alone.
 fn json_field(verdict: &AnswerVerdict) -> String {
     let checked = CheckedAnswer::of(verdict.clone());
-    let (filter, time) = (checked.filter.to_json(), checked.time.to_string());
+    let filter = checked.filter.to_json();
+    let time = checked.time.to_string();
     let others = serde_json::json!({
         "origin": checked.origin,
         "form": checked.form,

@@ -36,7 +36,8 @@ impl Line {
 
 /// Cuts `text` or pads it with spaces, so that it takes exactly `width` columns.
 pub fn fit(text: &str, width: usize) -> String {
-    let (mut fitted, mut left) = (String::new(), width);
+    let mut fitted = String::new();
+    let mut left = width;
     for char in text.chars() {
         let Some(rest) = left.checked_sub(columns(char)) else { break };
         fitted.push(char);

@@ -85,7 +85,8 @@ impl Screen {
         };
         let reads = self.rate(|look| calls(look, &READS));
         let writes = self.rate(|look| calls(look, &WRITES));
-        let (hits, misses) = (stats.cache_hits, stats.cache_misses);
+        let hits = stats.cache_hits;
+        let misses = stats.cache_misses;
         let hit_share = match hits + misses {
             0 => "-".to_owned(),
             all => format!("{:.1} %", hits as f64 * 100.0 / all as f64),

@@ -18,7 +18,8 @@ fn erase_and_purge(life: &mut Life, start: impl FnOnce() -> Outcome<Box<dyn Site
     let (bucket, before) = (bucket(life), bucket(life).own());
     let mut site = start()?;
     for (name, log) in life.model.logs.clone() {
-        let (revisions, reason) = (ErasedRevisions::All, "a test".to_owned());
+        let revisions = ErasedRevisions::All;
+        let reason = "a test".to_owned();
         let options = EraseOptions { revisions, reason, in_background: false };
         let erase = |key| site.db().collection(&name).erase(&[&key_text(key)], &options).map(drop);
         let erased = log.live().next().map(|entry| erase(entry.key));
@@ -40,7 +41,8 @@ fn erase_and_purge(life: &mut Life, start: impl FnOnce() -> Outcome<Box<dyn Site
         site.run_jobs()?;
     }
     drop(site);
-    let (mut after, folders) = (bucket.own(), before.folders());
+    let mut after = bucket.own();
+    let folders = before.folders();
     after.retain(|address| folders.contains(sites::folder_of(address)));
     require!(
         after == before,
@@ -62,7 +64,8 @@ fn twin_of(life: &mut Life, machine: &Machine) -> Machine {
 /// An operator copies the folder to another machine. A node of a cluster is recovered there, although the cluster continues.
 pub fn run_copy(life: &mut Life) -> Outcome {
     settle(life)?;
-    let (machine, way) = (life.pick(&life.site.machines()), life.way);
+    let machine = life.pick(&life.site.machines());
+    let way = life.way;
     let copy = machine.other(&machine.disk, life.now_us, life.dice.bits());
     erase_and_purge(life, || match way {
         Way::Cluster => sites::recover(copy, None),
@@ -75,7 +78,8 @@ pub fn run_copy(life: &mut Life) -> Outcome {
 /// A backup is restored with the same settings. The objects of the trial are deleted afterwards.
 pub fn run_trial(life: &mut Life) -> Outcome {
     settle(life)?;
-    let (backup, folders) = (backups::back_up(life)?, bucket(life).content().folders());
+    let backup = backups::back_up(life)?;
+    let folders = bucket(life).content().folders();
     let machine = backups::new_machine(life, &backup);
     erase_and_purge(life, || {
         sites::start(Way::Embedded, backups::restore_on(machine, &backup, |options| options)?)
@@ -119,7 +123,8 @@ fn take_over(life: &mut Life) -> Outcome {
 /// An earlier snapshot of the machine is started. Neither side can tell the original, so both stop changing objects.
 pub fn run_snapshot(life: &mut Life) -> Outcome {
     settle(life)?;
-    let (snapshot, objects) = (life.machine().snapshot(), bucket(life).own());
+    let snapshot = life.machine().snapshot();
+    let objects = bucket(life).own();
     let erased = life.model.erased.len();
     life.advance(TOKEN_US);
     settle(life)?;
@@ -137,7 +142,9 @@ pub fn run_snapshot(life: &mut Life) -> Outcome {
 /// The folder is a stranger until it takes the archive over. Then the one on the old machine is a stranger.
 pub fn move_folder(life: &mut Life) -> Outcome {
     settle(life)?;
-    let (old, volume, objects) = (life.machine().snapshot(), life.dice.bits(), bucket(life).own());
+    let old = life.machine().snapshot();
+    let volume = life.dice.bits();
+    let objects = bucket(life).own();
     life.restart(0, Ending::Close, |machine| {
         machine.disk.set_volume(volume);
         Ok(())
@@ -168,8 +175,10 @@ pub fn recover(life: &mut Life) -> Outcome {
         life.confirm_clock()?;
         settle(life)?;
     }
-    let (at, archived) = (life.dice.below(life.site.machines().len() as u64), documents(life)?);
-    let (stale, before) = (life.site.machines()[at as usize].snapshot(), life.model.clone());
+    let at = life.dice.below(life.site.machines().len() as u64);
+    let archived = documents(life)?;
+    let stale = life.site.machines()[at as usize].snapshot();
+    let before = life.model.clone();
     life.note(format!("from machine {at}"));
     if life.has_record() {
         let (name, key) = pick_archived(life)?;

@@ -58,16 +58,18 @@ fn hide_outdated(bucket: &Bucket) {
 
 /// Writes a record with a new key, which needs no archive.
 fn write_new(life: &mut Life) -> Outcome {
-    let (name, number) = (life.pick_collection(), life.next_number());
+    let name = life.pick_collection();
+    let number = life.next_number();
     records::write_with_key(life, &life.db(), &name, (number, number))
 }
 
 /// The bucket goes away in the middle of a move, an erasure or a backup. Writes and openings work, and the rest is completed later.
 pub fn outage(life: &mut Life) -> Outcome {
     close_segment(life)?;
-    let (bucket, requests) = (bucket(life), life.dice.below(REQUESTS_MAX));
-    let (work, (name, key)) =
-        (life.pick(&["a move", "an erasure", "a backup"]), pick_archived(life)?);
+    let bucket = bucket(life);
+    let requests = life.dice.below(REQUESTS_MAX);
+    let work = life.pick(&["a move", "an erasure", "a backup"]);
+    let (name, key) = pick_archived(life)?;
     life.note(format!("after {requests} requests of {work}; {name}: key {key}"));
     let from = bucket.service.held().requests + requests;
     bucket.service.held().away_from = Some(from);
@@ -116,8 +118,10 @@ pub fn hang(life: &mut Life) -> Outcome {
         // This empties the caches.
         life.restart(0, Ending::Close, |_| Ok(()))?;
     }
-    let (service, (name, key)) = (&bucket(life).service, pick_archived(life)?);
-    let (db, engine) = (life.db(), life.site.engine());
+    let service = &bucket(life).service;
+    let (name, key) = pick_archived(life)?;
+    let db = life.db();
+    let engine = life.site.engine();
     let is_kept =
         life.model.logs[&name].newest(u64::MAX).any(|it| it.key == key && it.fate != Fate::Erased);
     let (written, watchdog) = mpsc::channel::<()>();
@@ -154,7 +158,8 @@ pub fn lose_object(life: &mut Life) -> Outcome {
     settle(life)?;
     close_segment(life)?;
     backups::back_up(life)?;
-    let (bucket, leading) = (bucket(life), life.site.leading());
+    let bucket = bucket(life);
+    let leading = life.site.leading();
     let earlier = bucket.own().objects;
     settle(life)?;
     let all: Vec<String> = bucket.own().objects.into_keys().collect();

@@ -97,7 +97,8 @@ fn documents(life: &Life) -> Outcome<BTreeSet<u64>> {
 
 /// The collection and the key of a record. If possible, an object has its document.
 fn pick_archived(life: &mut Life) -> Outcome<(String, u64)> {
-    let (found, mut keys) = (documents(life)?, Vec::new());
+    let found = documents(life)?;
+    let mut keys = Vec::new();
     for (name, log) in &life.model.logs {
         let archived = log.live().filter(|entry| found.contains(&entry.number));
         keys.extend(archived.map(|entry| (name.clone(), entry.key)));
@@ -107,7 +108,8 @@ fn pick_archived(life: &mut Life) -> Outcome<(String, u64)> {
 
 /// Writes enough blocks to close a segment.
 fn close_segment(life: &mut Life) -> Outcome {
-    let (name, db) = (life.pick_collection(), life.db());
+    let name = life.pick_collection();
+    let db = life.db();
     for _ in 0..3 {
         (0..=life.dice.below(2)).try_for_each(|_| records::write_one(life, &db, &name))?;
         life.site.engine().database().shard.seal_all()?;
@@ -148,7 +150,8 @@ fn move_segments(life: &mut Life) -> Outcome {
 
 /// In a cluster, the second erasure comes while the followers wait for the objects of the first one.
 fn erase_two(life: &mut Life) -> Outcome {
-    let (before, (name, key)) = (documents(life)?, pick_archived(life)?);
+    let before = documents(life)?;
+    let (name, key) = pick_archived(life)?;
     erasing::erase(life, &name, key, true)?;
     // Each node notices the erasure, and begins its removal some seconds later.
     life.site.run_jobs()?;

@@ -66,7 +66,8 @@ pub fn clean(life: &mut Life) -> Outcome {
 
 /// Deletes the objects of another copy of the database from the place of the settings.
 pub fn delete_folder(life: &mut Life, folder: &str) -> Outcome {
-    let (bucket, place) = (bucket(life), life.machine().archive.place);
+    let bucket = bucket(life);
+    let place = life.machine().archive.place;
     let is_meant = |address: &str| address.starts_with(&place) && folder_of(address) == folder;
     let mut content = bucket.content();
     if !content.objects.keys().any(|address| is_meant(address)) {
@@ -87,13 +88,15 @@ pub fn delete_folder(life: &mut Life, folder: &str) -> Outcome {
 }
 
 fn delete_unused(life: &mut Life) -> Outcome {
-    let (bucket, db) = (bucket(life), life.db());
+    let bucket = bucket(life);
+    let db = life.db();
     let clean =
         |confirm| db.archive(&ArchiveOptions { clean: true, confirm, ..Default::default() });
     let before = bucket.own();
     let shown = clean(false)?;
     require!(bucket.own() == before, "objects have changed without a confirmation");
-    let (deleted, left) = (clean(true)?, bucket.own());
+    let deleted = clean(true)?;
+    let left = bucket.own();
     life.note(format!("{:?}", deleted.unused));
     let count = (before.addresses().len() - left.addresses().len()) as u64;
     require!(

@@ -47,7 +47,8 @@ impl Stages {
     /// Inserts batches until there are no more, or until one ends the call.
     pub fn run(&self, target: Target<'_>, view: &View, skipping: Skipping) {
         let database = target.database;
-        let (shard, clock) = (&database.shard, &*database.shard.env.host.clock);
+        let shard = &database.shard;
+        let clock = &*database.shard.env.host.clock;
         let operations = &view.collection.operations;
         loop {
             let mut checking = self.checking.lock();

@@ -85,7 +85,8 @@ fn a_batch_that_is_checked_during_a_commit_sees_the_keys_of_that_commit() {
     let db = Db::open(folder.path()).unwrap();
     let rooms = db.create_collection("rooms", Default::default()).unwrap();
     // The last key of each batch is also the first one of the next batch.
-    let (items, batches) = (2_000_i64, 200);
+    let items = 2_000_i64;
+    let batches = 200;
     let key = |n: i64| format!("r{:05}", n - n / 10);
     let options = InsertMany { batch: 10, on_error: OnError::Skip };
     let pairs = (0..items).map(|n| (key(n), doc! { "n": n }));
@@ -165,7 +166,8 @@ fn batches_that_are_prepared_during_a_commit_share_a_sync() {
     let syncs = || shard.env.efforts.log_syncs.stats().count;
     // No batch is committed while this lock is held. All batches fit into the limit of batches ahead.
     let commit_state = shard.committer.lock_state();
-    let (batches, before) = (8, syncs());
+    let batches = 8;
+    let before = syncs();
     let (has_prepared, is_prepared) = mpsc::channel();
     let (release, is_released) = mpsc::channel::<()>();
     let syncs = std::thread::scope(|scope| {

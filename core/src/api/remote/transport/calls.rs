@@ -47,7 +47,8 @@ impl Transport {
     {
         let answer = Arc::new(Mutex::new(None));
         self.attempt(deadline, repeat, to, &|client| {
-            let (asked, answer) = (ask(client), answer.clone());
+            let asked = ask(client);
+            let answer = answer.clone();
             Box::pin(async move {
                 let (headers, given, _) = asked.await?.into_parts();
                 *answer.lock() = Some(given);

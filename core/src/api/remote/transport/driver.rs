@@ -141,7 +141,8 @@ impl Driver {
 
     /// Lets the own thread run a call. Returns `None` if the call has ended.
     pub fn hand_over(&self, call: Act<()>) -> Option<Started> {
-        let (_need, _context) = (self.need(), self.handle().enter());
+        let _need = self.need();
+        let _context = self.handle().enter();
         spawn_after_step(self.handle(), call).map(|task| Started { task, _need })
     }
 

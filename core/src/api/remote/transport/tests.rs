@@ -140,7 +140,8 @@ fn write_all(stream: &mut Gathered<Recorded, ()>, mut bytes: &[u8]) {
 
 #[test]
 fn the_frames_of_a_call_are_written_together() {
-    let (socket, mut context) = (Recorded::default(), Context::from_waker(Waker::noop()));
+    let socket = Recorded::default();
+    let mut context = Context::from_waker(Waker::noop());
     let mut stream = Gathered::new(socket.clone(), Arc::new(()));
     for frame in ["header ", "message ", "end"] {
         write_all(&mut stream, frame.as_bytes());
@@ -152,7 +153,8 @@ fn the_frames_of_a_call_are_written_together() {
 
 #[test]
 fn long_and_short_pieces_keep_their_order() {
-    let (socket, mut context) = (Recorded::default(), Context::from_waker(Waker::noop()));
+    let socket = Recorded::default();
+    let mut context = Context::from_waker(Waker::noop());
     let mut stream = Gathered::new(socket.clone(), Arc::new(()));
     let lengths = [10, HELD_BYTES_MAX - 10, 1, 50_000, 3, HELD_BYTES_MAX + 1, 700_000, 5];
     let pieces: Vec<Vec<u8>> =

@@ -67,7 +67,8 @@ impl Scan {
             return Ok(true);
         }
         // The search can take longer than a server waits for a client that does not read.
-        (self.stream, self.is_paused) = (None, true);
+        self.stream = None;
+        self.is_paused = true;
         while search.searched.leaves.end >= search.size {
             if search.checkpoints == CHECKPOINTS_MAX {
                 return refuse_withheld(&self.name, &missing).map(|()| true);

@@ -66,7 +66,8 @@ fn every_changed_byte_is_refused_or_changes_nothing() {
         [ORDERS, EVENTS].map(|origin| trust.held(origin).map(|held| held.checkpoint().clone()))
     };
     assert!(meaning(&whole).iter().all(Option::is_some));
-    let (mut refusals, mut same) = (0, 0);
+    let mut refusals = 0;
+    let mut same = 0;
     for at in sample(5, 0..bytes.len()) {
         for mask in [0x01, 0x02, 0x08, 0x20, 0x80, 0xff] {
             let mut changed = bytes.clone();
@@ -265,7 +266,8 @@ fn evidence_holds_both_notes_once_and_the_error_names_it() {
     }
     assert_eq!(evidence(&disk), [Path::new("/home/state.evidence-1")]);
     let text = String::from_utf8(disk.read_file("/home/state.evidence-1")).unwrap();
-    let (held, shown) = (LOG.note(50), fork.note(50));
+    let held = LOG.note(50);
+    let shown = fork.note(50);
     let due = format!("blockdb-evidence 1\ncheckpoint 5\n{held}checkpoint 5\n{shown}end\n");
     assert_eq!(text, due);
     let error = refused(LOG.show(&trust, 40), Code::IntegrityViolation);

@@ -6,7 +6,8 @@ use crate::disk::real::RealVfs;
 #[test]
 fn a_handle_never_moves_the_file_backwards() {
     let disk = new_disk();
-    let (one, two) = (on(&disk).unwrap(), on(&disk).unwrap());
+    let one = on(&disk).unwrap();
+    let two = on(&disk).unwrap();
     LOG.show(&one, 5).unwrap();
     LOG.show(&two, 3).expect_err("the log has 3 leaves and cannot prove the 5 of the file");
     let observed = LOG.show_of_many(&two, 3).unwrap();
@@ -27,7 +28,8 @@ fn a_handle_never_moves_the_file_backwards() {
 fn a_handle_that_stores_one_log_undoes_nothing_of_another() {
     let disk = new_disk();
     let events = Log::of(EVENTS);
-    let (one, two) = (on(&disk).unwrap(), on(&disk).unwrap());
+    let one = on(&disk).unwrap();
+    let two = on(&disk).unwrap();
     LOG.show(&one, 5).unwrap();
     events.show(&one, 5).unwrap();
     LOG.show(&two, 8).unwrap();
@@ -42,7 +44,8 @@ fn a_handle_that_stores_one_log_undoes_nothing_of_another() {
 #[test]
 fn two_handles_can_store_the_same_checkpoint() {
     let disk = new_disk();
-    let (one, two) = (on(&disk).unwrap(), on(&disk).unwrap());
+    let one = on(&disk).unwrap();
+    let two = on(&disk).unwrap();
     assert_eq!(LOG.show(&one, 5).unwrap().progress, None);
     assert_eq!(LOG.show(&two, 5).unwrap().progress, Some(Progress::Same));
 }
@@ -52,7 +55,8 @@ fn a_fork_between_two_handles_is_found_when_the_second_stores_its_checkpoint() {
     let fork = LOG.forked(4);
     for (first, second) in [(5, 5), (5, 9), (9, 5)] {
         let disk = new_disk();
-        let (one, two) = (on(&disk).unwrap(), on(&disk).unwrap());
+        let one = on(&disk).unwrap();
+        let two = on(&disk).unwrap();
         LOG.show(&one, first).unwrap();
         let outcome = fork.show_of_many(&two, second);
         let error = refused(outcome, Code::IntegrityViolation);
@@ -134,7 +138,8 @@ fn handles_of_many_threads_agree_on_the_largest_checkpoint() {
         let state = Some((Arc::clone(&vfs), path.clone()));
         Trust::new(keys_of([shop().verifier()]), state).unwrap()
     };
-    let (one, two) = (open(), open());
+    let one = open();
+    let two = open();
     std::thread::scope(|scope| {
         for (thread, trust) in [&one, &one, &two, &two].into_iter().enumerate() {
             scope.spawn(move || {

@@ -246,10 +246,12 @@ fn a_revoked_key_is_trusted_up_to_its_last_size() {
 #[test]
 fn later_cosignatures_are_stored_and_every_exchange_ends() {
     let disk = new_disk();
-    let (one, two) = (witness(7), witness(8));
+    let one = witness(7);
+    let two = witness(8);
     let all = [shop().verifier(), one.verifier(), two.verifier()];
     let trust = with_keys(&disk, keys_of(all)).unwrap();
-    let (one, two) = (std::slice::from_ref(&one), std::slice::from_ref(&two));
+    let one = std::slice::from_ref(&one);
+    let two = std::slice::from_ref(&two);
     let signed = |witnesses: &[SigningKey]| LOG.cosigned(4, witnesses);
     trust.observe(ORDERS, &signed(&[]), is_known).unwrap();
     trust.observe(ORDERS, &signed(one), is_known).unwrap();

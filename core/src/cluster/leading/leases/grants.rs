@@ -75,7 +75,8 @@ pub(super) struct Grants {
 
 impl Grants {
     pub fn new(length: Duration) -> Self {
-        let (inherited_until, others) = (Duration::ZERO, BTreeMap::new());
+        let inherited_until = Duration::ZERO;
+        let others = BTreeMap::new();
         Grants { length, term: 0, inherited_until, released: 0, others }
     }
 

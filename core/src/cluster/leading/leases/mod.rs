@@ -84,7 +84,8 @@ impl<C: GroupTypes> Leases<C> {
     pub fn new(log: RaftLog, timing: &Timing) -> Self {
         // This is also the longest time that a message may take there and back.
         let length = Duration::from_millis(timing.election_ms * 4 / 5);
-        let (held, grants) = (Mutex::default(), Mutex::new(Grants::new(length)));
+        let held = Mutex::default();
+        let grants = Mutex::new(Grants::new(length));
         Leases { log, length, origin: C::now(), held, grants, stored: Notify::new() }
     }
 
@@ -129,7 +130,8 @@ impl<C: GroupTypes> Leases<C> {
 
     /// Notes that `node` has stored the log up to `matched`. Returns when Raft may know this.
     pub(in crate::cluster) async fn release(&self, node: NodeId, matched: LogId) {
-        let (term, index) = (matched.leader_id.term, matched.index);
+        let term = matched.leader_id.term;
+        let index = matched.index;
         // A leader commits entries of earlier terms only together with one of its own.
         let (vote, ..) = self.log.newest();
         if vote.is_some_and(|vote| vote.leader_id.term != term) {

@@ -221,13 +221,16 @@ impl Calendar {
     /// The period as text: `2026`, `2026-01`, `2026-01-05`, or `2026-01-05T13:00:00+01:00`. A week is written as its Monday.
     pub fn text(&self, start: Start) -> String {
         let from = civil(start.seconds + start.offset);
-        let (year, month, day) = (from.year(), from.month(), from.day());
+        let year = from.year();
+        let month = from.month();
+        let day = from.day();
         match self.period {
             Unit::Year => format!("{year:04}"),
             Unit::Month => format!("{year:04}-{month:02}"),
             Unit::Week | Unit::Day => format!("{year:04}-{month:02}-{day:02}"),
             Unit::Minute | Unit::Hour => {
-                let (hour, minute) = (from.hour(), from.minute());
+                let hour = from.hour();
+                let minute = from.minute();
                 let sign = if start.offset < 0 { '-' } else { '+' };
                 let minutes = start.offset.abs() / 60;
                 let offset = format!("{sign}{:02}:{:02}", minutes / 60, minutes % 60);

@@ -71,7 +71,9 @@ fn groups_are_sorted_by_any_value_of_the_result() {
         let wanted = Aggregate::new().by("shop").max("cents").sort(sort).limit(limit);
         group(&wanted, &sales()).iter().map(|group| group.get("by.shop").unwrap()).collect()
     };
-    let (none, a, b) = (Some(Value::Null), Some("a".into()), Some("b".into()));
+    let none = Some(Value::Null);
+    let a = Some("a".into());
+    let b = Some("b".into());
     assert_eq!(shops("-by.shop", 9), [b.clone(), a.clone(), none.clone()]);
     assert_eq!(shops("max.cents", 9), [none.clone(), a.clone(), b.clone()]);
     assert_eq!(shops("-max.cents", 1), [b]);
@@ -145,7 +147,8 @@ fn group_within(bytes_max: u64, given: &Aggregate) -> Result<(Vec<Document>, u64
         workers.map_each((0..300).step_by(60), |first| {
             let mut adder = groups.adder();
             for document in (first..first + 60).map(row) {
-                let (provenance, document) = (Default::default(), &document);
+                let provenance = Default::default();
+                let document = &document;
                 adder.add(&Encoded { key: "k", seq: 1, time_us: 0, provenance, document }, 1)?;
             }
             adder.flush()

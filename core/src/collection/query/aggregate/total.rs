@@ -182,7 +182,9 @@ impl Total {
             Some(limbs) => ("", limbs),
             None => ("-", all.carried(lowest, -1).unwrap_or_default()),
         };
-        let (mut text, mut remainder, divisor) = (sign.to_owned(), 0, i128::from(divisor));
+        let mut text = sign.to_owned();
+        let mut remainder = 0;
+        let divisor = i128::from(divisor);
         for limb in limbs.iter().rev() {
             let dividend = remainder * LIMB + limb;
             remainder = dividend % divisor;
@@ -215,7 +217,8 @@ impl Limbs {
 
     fn add_decimal(&mut self, decimal: &Decimal<'_>) {
         let sign = if decimal.is_negative { -1 } else { 1 };
-        let (mut multiple, last) = (0_i64, decimal.last());
+        let mut multiple = 0_i64;
+        let last = decimal.last();
         for (digit, power) in decimal.digits().zip((last..=decimal.first).rev()) {
             multiple = multiple * 10 + i64::from(digit);
             let within = power.rem_euclid(LIMB_DIGITS);

@@ -142,7 +142,8 @@ impl Collected {
     #[inline]
     fn leave_scale(&mut self) {
         let Some(scale) = self.scale.take() else { return };
-        let (numbers, mut ids) = (std::mem::take(&mut self.numbers), std::mem::take(&mut self.ids));
+        let numbers = std::mem::take(&mut self.numbers);
+        let mut ids = std::mem::take(&mut self.ids);
         for id in ids.iter_mut().filter(|id| **id >= FIRST as u32) {
             let value = scale.value(numbers[*id as usize - FIRST as usize]);
             *id = self.id(&value).unwrap_or(OTHER as u32);
@@ -172,7 +173,8 @@ impl Collected {
     }
 
     fn finish(mut self, gaps: &[(u16, u16)], out: &mut Vec<u8>) {
-        let (mut codes, mut list) = (vec![OTHER, NULL], Vec::new());
+        let mut codes = vec![OTHER, NULL];
+        let mut list = Vec::new();
         let own = self.scale.and_then(|scale| Numbers::of(scale, self.numbers.iter().copied()));
         let numbers =
             own.inspect(|own| codes.extend(self.numbers.iter().copied().map(own.coder())));
@@ -206,7 +208,8 @@ impl Collected {
             scales.extend((!scales.contains(&scale)).then_some(scale));
         }
         scales.into_iter().find_map(|scale| {
-            let (mut found, mut exceptions_left) = (Vec::new(), exceptions_max);
+            let mut found = Vec::new();
+            let mut exceptions_left = exceptions_max;
             for (entry, rows) in entries.iter().zip(&rows[FIRST as usize..]) {
                 let number = value_of(entry).and_then(|value| scale.number(&value));
                 if number.is_none() {

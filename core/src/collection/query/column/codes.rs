@@ -27,7 +27,9 @@ impl Codes {
     /// Appends codes, of which none is above `highest`.
     pub fn put(codes: impl ExactSizeIterator<Item = u64>, highest: u64, out: &mut Vec<u8>) {
         let bits = bits(highest);
-        let (end, mut word, mut filled) = (out.len() + length(codes.len(), bits), 0_u128, 0);
+        let end = out.len() + length(codes.len(), bits);
+        let mut word = 0_u128;
+        let mut filled = 0;
         for code in codes {
             (word, filled) = (word | u128::from(code) << filled, filled + bits);
             if filled >= 64 {
@@ -47,7 +49,8 @@ impl Codes {
     /// Folds the first `rows` codes. Short ones are read eight at a time.
     #[inline]
     pub fn fold<T>(&self, rows: usize, mut all: T, add: impl Fn(T, u64) -> T) -> T {
-        let (bits, eights) = (self.bits, if (1..=8).contains(&self.bits) { rows / 8 } else { 0 });
+        let bits = self.bits;
+        let eights = if (1..=8).contains(&self.bits) { rows / 8 } else { 0 };
         for start in (0..eights).map(|eight| eight * bits) {
             let word =
                 u64::from_le_bytes(self.bytes[start..start + 8].try_into().expect("eight bytes"));
@@ -58,7 +61,8 @@ impl Codes {
 
     #[inline(always)]
     pub fn of<'a>(&'a self, rows: &'a [Row]) -> impl ExactSizeIterator<Item = u64> + Clone + 'a {
-        let (bytes, bits) = (&self.bytes[..], self.bits);
+        let bytes = &self.bytes[..];
+        let bits = self.bits;
         rows.iter().map(move |row| read(bytes, bits, *row))
     }
 }

@@ -106,7 +106,8 @@ impl Elements {
 
     /// Whether a row has exactly these values, or leaves some or all of them to its record.
     pub fn has(&self, span: Range<Row>, row: Row, found: &RowValues<'_>) -> bool {
-        let (values, is_aligned) = (found.reached.values(), self.shapes.get(row) % 2 == 1);
+        let values = found.reached.values();
+        let is_aligned = self.shapes.get(row) % 2 == 1;
         let is_left = span.len() == 1 && self.values.code(span.start) == OTHER;
         (!is_aligned || found.array == Some(self.array) && span.len() == values.len())
             && (is_left
@@ -155,14 +156,17 @@ impl Column {
         counts: Option<&[u32]>,
     ) -> Spread<'_, 'static> {
         // No loop depends on the length of an array, because the processor could not predict its end.
-        let (span, mut end) = (self.spans(), 0);
+        let span = self.spans();
+        let mut end = 0;
         let place = |(at, row): (usize, &Row)| {
-            let (own, first) = (span(*row), end);
+            let own = span(*row);
+            let first = end;
             end += counts.map_or(own.end - own.start, |counts| counts[at]);
             (first, own)
         };
         let places: Vec<(Row, Range<Row>)> = rows.iter().enumerate().map(place).collect();
-        let (mut owners, mut owner) = (vec![0; end as usize], 0);
+        let mut owners = vec![0; end as usize];
+        let mut owner = 0;
         places.iter().skip(1).for_each(|(first, _)| owners[*first as usize] = 1);
         let row = |(at, step): (Row, &mut u32)| {
             owner += *step;
@@ -187,8 +191,10 @@ impl Column {
     /// Repeats each of `rows` for each of its different values other than null, or once for null if it has none. Returns these
     /// rows, and the row in [`Column::flat`] for each.
     pub(in super::super) fn different_elements(&self, rows: &[Row]) -> (Vec<Row>, Vec<Row>) {
-        let (mut pairs, mut own) = ((Vec::new(), Vec::new()), Vec::new());
-        let (flat, span) = (self.flat(), self.spans());
+        let mut pairs = (Vec::new(), Vec::new());
+        let mut own = Vec::new();
+        let flat = self.flat();
+        let span = self.spans();
         for row in rows {
             own.extend(span(*row).map(|at| (flat.code(at), at)));
             own.sort_unstable();

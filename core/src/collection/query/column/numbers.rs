@@ -101,8 +101,10 @@ pub struct Numbers {
 impl Numbers {
     /// The codes for these numbers. `None` if there are none, or if they would need too many bits.
     pub(super) fn of(scale: Scale, numbers: impl Iterator<Item = i64> + Clone) -> Option<Self> {
-        let (lowest, highest) = (numbers.clone().min()?, numbers.clone().max()?);
-        let (mut step, mut multiples) = (0, Multiples::of(1));
+        let lowest = numbers.clone().min()?;
+        let highest = numbers.clone().max()?;
+        let mut step = 0;
+        let mut multiples = Multiples::of(1);
         for distance in numbers.map(|number| number.abs_diff(lowest)) {
             if distance > 0 && (step == 0 || !multiples.contain(distance)) {
                 step = divisor(step, distance);
@@ -125,7 +127,8 @@ impl Numbers {
 
     /// A function from one of the numbers to its code.
     pub(super) fn coder(&self) -> impl Fn(i64) -> u64 + use<> {
-        let (lowest, multiples) = (self.lowest, Multiples::of(self.step));
+        let lowest = self.lowest;
+        let multiples = Multiples::of(self.step);
         move |number| FIRST + multiples.quotient(number.abs_diff(lowest))
     }
 

@@ -44,7 +44,8 @@ impl Stripe {
     /// The rows of the records among the leaves `seqs`, which all columns must reach.
     pub fn records(&self, seqs: &Range<u64>) -> Vec<Row> {
         let row = |seq: u64| (seq - self.first_seq) as usize;
-        let (mut next, end) = (row(seqs.start), row(seqs.end));
+        let mut next = row(seqs.start);
+        let end = row(seqs.end);
         // The columns can be of different ages. A record that is erased in one of them has no value there.
         let mut gaps: Vec<_> = self.columns.iter().flat_map(|(_, column)| column.gaps()).collect();
         gaps.sort_unstable_by_key(|gap| gap.start);
@@ -62,7 +63,8 @@ impl Stripe {
             match self.column(target) {
                 Some(column) if !column.flat().has_others() => {}
                 Some(column) => {
-                    let (flat, span) = (column.flat(), column.spans());
+                    let flat = column.flat();
+                    let span = column.spans();
                     selection.doubt(|row| span(row).any(|at| flat.code(at) == OTHER));
                 }
                 None => selection.doubt(|_| true),
@@ -77,7 +79,8 @@ impl Stripe {
         targets: impl IntoIterator<Item = &'t Target>,
         rows: &mut Vec<Row>,
     ) -> Vec<Row> {
-        let (mut taken, columns) = (Vec::new(), targets.into_iter().flat_map(|it| self.column(it)));
+        let mut taken = Vec::new();
+        let columns = targets.into_iter().flat_map(|it| self.column(it));
         for column in columns.filter(|column| column.has_elements()) {
             taken.extend(rows.extract_if(.., |row| column.code(*row) == OTHER));
         }

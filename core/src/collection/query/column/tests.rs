@@ -16,7 +16,8 @@ fn one(value: &Value) -> RowValues<'_> {
 }
 
 fn bytes_of(values: &[Value]) -> Bytes {
-    let (mut builder, mut bytes) = (Builder::new(1 << 20), Vec::new());
+    let mut builder = Builder::new(1 << 20);
+    let mut bytes = Vec::new();
     values.iter().for_each(|value| builder.push(&one(value)));
     builder.finish(&mut bytes);
     bytes.into()
@@ -29,7 +30,8 @@ fn column(values: &[Value]) -> Column {
     for (row, value) in (0..).zip(values) {
         assert!(column.has(row, &one(value)), "{value:?}");
         if column.code(row) != OTHER {
-            let (mut found, mut expected) = (Vec::new(), Vec::new());
+            let mut found = Vec::new();
+            let mut expected = Vec::new();
             column.encode(column.code(row), &mut found).unwrap();
             order::encode(value, false, &mut expected);
             assert_eq!(found, expected, "{value:?}");
@@ -103,7 +105,8 @@ fn long_values_and_those_without_an_exact_entry_are_left_to_their_records() {
         ["x".repeat(300).into(), (-0.0).into(), Value::Array(vec![2.0.into()]), "x".into()];
     let found = column(&values);
     assert_eq!(found.codes(&[0, 1, 2, 3]).collect::<Vec<_>>(), [OTHER, OTHER, OTHER, FIRST]);
-    let (mut builder, mut bytes) = (Builder::new(7), Vec::new());
+    let mut builder = Builder::new(7);
+    let mut bytes = Vec::new();
     for text in ["a", "b", "c", "a"] {
         builder.push(&one(&text.into()));
     }
@@ -115,7 +118,9 @@ fn long_values_and_those_without_an_exact_entry_are_left_to_their_records() {
 #[test]
 fn times_of_the_first_version_count_in_utc() {
     let mut bytes = Vec::new();
-    let (digits, offset_minutes, noon_s) = (3_u8, Some((-30_i16).cast_unsigned()), 43_200_i64);
+    let digits = 3_u8;
+    let offset_minutes = Some((-30_i16).cast_unsigned());
+    let noon_s = 43_200_i64;
     (3_u8, digits, offset_minutes, noon_s * 1_000_000_000, 250_000_000_u64, 4_u64).put(&mut bytes);
     let numbers = Numbers::take(&mut &bytes[..]).unwrap();
     assert_eq!(numbers.value(FIRST + 1), "1970-01-01T11:30:00.250-00:30".into());
@@ -131,12 +136,14 @@ fn the_values_in_arrays_are_kept_and_verified() {
         doc! { "a": [{ "m": 1 }], "a.n": 4 },
         doc! { "a": vec![doc! { "n": 5 }.to_object(); 9] },
     ];
-    let (target, provenance) = (Target::parse("a.n").unwrap(), Default::default());
+    let target = Target::parse("a.n").unwrap();
+    let provenance = Default::default();
     let record = |document| Encoded { key: "k", seq: 1, time_us: 0, provenance, document };
     let records = documents.each_ref().map(record);
     let values = records.each_ref().map(|record| RowValues::of(record, &target).unwrap());
     // There is room for 12 elements.
-    let (mut builder, mut bytes) = (Builder::new(48), Vec::new());
+    let mut builder = Builder::new(48);
+    let mut bytes = Vec::new();
     values.iter().for_each(|values| builder.push(values));
     builder.finish(&mut bytes);
     let column = Column::parse(&bytes.clone().into()).unwrap();

@@ -30,7 +30,8 @@ fn needed_digits(mut number: u64, mut digits: u8) -> u8 {
 
 /// The text of so many millionths, with at least `fewest` decimals.
 pub(in super::super) fn decimal_text(millionths: i64, fewest: u8) -> String {
-    let (mut text, size) = (String::with_capacity(24), millionths.unsigned_abs());
+    let mut text = String::with_capacity(24);
+    let size = millionths.unsigned_abs();
     let whole = size / MILLION as u64;
     text.extend((millionths < 0).then_some('-'));
     push_digits(&mut text, whole, whole.checked_ilog10().unwrap_or(0) as usize + 1);
@@ -61,7 +62,8 @@ pub(in super::super) struct Notation {
 impl Notation {
     /// The notation that a text may have.
     pub(super) fn of(text: &str) -> Option<Notation> {
-        let (bytes, mut zone) = (text.as_bytes(), [0; 6]);
+        let bytes = text.as_bytes();
+        let mut zone = [0; 6];
         if bytes.len() == DAY_BYTES {
             return Some(Notation { separator: 0, digits: 0, zone });
         }
@@ -76,7 +78,8 @@ impl Notation {
     /// That of RFC 3339, with `Z` or an offset.
     pub(super) fn of_rfc_3339(digits: u8, offset_minutes: Option<i16>) -> Option<Notation> {
         let zone = offset_minutes.map_or("Z".to_owned(), |offset| {
-            let (sign, size) = (if offset < 0 { '-' } else { '+' }, offset.unsigned_abs());
+            let sign = if offset < 0 { '-' } else { '+' };
+            let size = offset.unsigned_abs();
             format!("{sign}{:02}:{:02}", size / 60, size % 60)
         });
         Notation::of(&format!("1970-01-01T00:00:00{zone}"))?.with_digits(digits).checked()
@@ -138,7 +141,8 @@ impl Notation {
         let time = EPOCH.saturating_add(SignedDuration::from_nanos(nanos));
         let mut text = String::with_capacity(35);
         push_digits(&mut text, time.year() as u64, 4);
-        let (hour, minute) = ((self.separator, time.hour()), (b':', time.minute()));
+        let hour = (self.separator, time.hour());
+        let minute = (b':', time.minute());
         let parts = [(b'-', time.month()), (b'-', time.day()), hour, minute, (b':', time.second())];
         for (mark, part) in parts.into_iter().take_while(|(mark, _)| *mark != 0) {
             text.push(mark.into());

@@ -66,7 +66,8 @@ pub(in super::super) fn order(value: &Value, operand: &Value) -> Option<Ordering
 }
 
 fn order_of_amounts(value: &Value, operand: &Value) -> Option<Ordering> {
-    let (mut own_space, mut operand_space) = (Printed::default(), Printed::default());
+    let mut own_space = Printed::default();
+    let mut operand_space = Printed::default();
     // An index entry has such a float as an integer, and both must give the same result.
     let whole = match value {
         Value::Float(float) => Some(Value::Int(*float as i64)),

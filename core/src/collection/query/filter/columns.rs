@@ -57,7 +57,8 @@ impl Filter {
     /// Whether a column may have a value that a condition cannot compare. Rows with the code [`OTHER`] do not count.
     pub(crate) fn doubts_columns(&self, stripe: &Stripe, rows: &[Row]) -> Result<bool> {
         for (path, tests) in self.typed_tests() {
-            let (has_reading, target) = (path.reading().is_some(), Target::Field(path));
+            let has_reading = path.reading().is_some();
+            let target = Target::Field(path);
             let has_null = |column: &Column| column.codes(rows).any(|code| code == NULL);
             if has_reading && stripe.column(&target).is_some_and(has_null) {
                 return Ok(true);
@@ -75,7 +76,8 @@ impl Filter {
 
     /// Returns those of `rows` that may match. The stripe need not have the columns of all conditions.
     pub fn narrow(&self, stripe: &Stripe, mut rows: Vec<Row>) -> Result<Selection> {
-        let (mut is_complete, mut undecided) = (true, Vec::new());
+        let mut is_complete = true;
+        let mut undecided = Vec::new();
         for node in self.0.conjuncts() {
             if node.needs_record() || node.targets().iter().any(|it| stripe.column(it).is_none()) {
                 is_complete = false;
@@ -87,7 +89,8 @@ impl Filter {
             })?;
             for at in unsure {
                 undecided.resize(ROWS_MAX as usize, false);
-                (accepted[at], undecided[rows[at] as usize]) = (true, true);
+                accepted[at] = true;
+                undecided[rows[at] as usize] = true;
             }
             keep(&mut rows, &accepted);
         }
@@ -243,7 +246,8 @@ impl Test {
 
     /// Whether each of `rows` is accepted. The result has no meaning for a row with the code [`OTHER`].
     pub(super) fn verdicts(&self, column: &Column, rows: &[Row]) -> Result<Vec<bool>> {
-        let (codes, intervals) = (column.codes(rows), self.intervals(column, rows.len())?);
+        let codes = column.codes(rows);
+        let intervals = self.intervals(column, rows.len())?;
         let has_table = column.highest() <= 2 * ROWS_MAX.max(rows.len() as u64);
         let accepts = |code| match column.text(code).filter(|_| self.searches_text()) {
             Some(text) => Ok(self.accepts_text(text)),
@@ -323,8 +327,8 @@ impl Test {
         if !is_ordered || self.accepts(&Value::Null) {
             return None;
         }
-        let (all, accepts) =
-            (FIRST..numbers.highest() + 1, |code| self.accepts(&numbers.value(code)));
+        let all = FIRST..numbers.highest() + 1;
+        let accepts = |code| self.accepts(&numbers.value(code));
         // Most stripes are wholly inside or outside of a range of times.
         Some(match (accepts(all.start), accepts(all.end - 1), side) {
             (true, true, _) => all,

@@ -43,7 +43,8 @@ impl Element {
     /// The conditions, each with the name that its field has in a record with the array `array`. `None` if the columns of
     /// these names cannot decide.
     pub(super) fn tests_in(&self, array: &Target) -> Option<Vec<(Target, &Test)>> {
-        let (mut nodes, mut tests) = (vec![&self.node], Vec::new());
+        let mut nodes = vec![&self.node];
+        let mut tests = Vec::new();
         while let Some(node) = nodes.pop() {
             match node {
                 Node::And(inner) | Node::Or(inner) => nodes.extend(inner.iter().rev()),

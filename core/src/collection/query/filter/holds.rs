@@ -29,7 +29,8 @@ impl Node {
             Node::Or(nodes) => Node::Or(all(nodes)),
             Node::Not(node) => Node::Not(Box::new(node.with_earlier_words())),
             Node::Is(target, Test::Element(element)) => {
-                let (node, is_itself) = (element.node.with_earlier_words(), element.is_itself);
+                let node = element.node.with_earlier_words();
+                let is_itself = element.is_itself;
                 Node::Is(target.clone(), Test::Element(Box::new(Element { node, is_itself })))
             }
             Node::Is(..) => self.clone(),

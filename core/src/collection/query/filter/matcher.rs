@@ -75,7 +75,8 @@ mod tests {
         let condition = crate::Object::from_iter([(operator, operand)]);
         let filter = Filter::parse(&crate::Object::from_iter([("a", condition)])).unwrap();
         assert_eq!(Filter::parse(&filter.to_object()).unwrap(), filter);
-        let (document, provenance) = (&doc! { "a": [5, text] }, Default::default());
+        let document = &doc! { "a": [5, text] };
+        let provenance = Default::default();
         filter.check(&Encoded { key: "k", seq: 1, time_us: 0, provenance, document }).unwrap()
     }
 

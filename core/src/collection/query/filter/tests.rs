@@ -117,8 +117,10 @@ fn a_scalar_matches_an_array_that_contains_it() {
 
 #[test]
 fn a_path_reaches_into_the_objects_of_an_array() {
-    let (both, one) = (r#"{"a":[{"b":1},{"b":[2,3]}]}"#, r#"{"a":[{"b":1},{"c":2}]}"#);
-    let (none, empty) = (r#"{"a":[{"b":null},[{"b":1}],1]}"#, r#"{"a":[]}"#);
+    let both = r#"{"a":[{"b":1},{"b":[2,3]}]}"#;
+    let one = r#"{"a":[{"b":1},{"c":2}]}"#;
+    let none = r#"{"a":[{"b":null},[{"b":1}],1]}"#;
+    let empty = r#"{"a":[]}"#;
     check(&[
         (r#"{"a.b":1}"#, &[both, one], &[none, empty]),
         (r#"{"a.b":[2,3]}"#, &[both], &[one]),

@@ -56,7 +56,9 @@ impl IndexFields {
 
     /// The values of each field. Returns `too_large` if a value or the combinations exceed their limit.
     fn encodings(&self, document: &Object, actor: &Value) -> Result<Vec<Encodings>> {
-        let (mut fields, mut keys, mut bytes) = (Vec::new(), 1, 0);
+        let mut fields = Vec::new();
+        let mut keys = 1;
+        let mut bytes = 0;
         for field in &self.values {
             let values = encodings_of(field, document, actor)?;
             bytes = bytes * values.len() + keys * values.iter().map(Vec::len).sum::<usize>();
@@ -140,11 +142,13 @@ mod tests {
         for (fields, document) in
             [(&["s.n"][..], long), (&["s.n"], many), (&["s.n", "s.m"], scores(32))]
         {
-            let (fields, object) = (IndexFields::parse(fields).unwrap(), document.to_object());
+            let fields = IndexFields::parse(fields).unwrap();
+            let object = document.to_object();
             assert_eq!(fields.keys(&object).unwrap().keys, [OVERFLOW_KEY]);
             assert_eq!(fields.check_comparable(&object).unwrap_err().code(), Code::TooLarge);
         }
-        let (fields, fits) = (IndexFields::parse(&["s.n"]).unwrap(), scores(INDEX_ELEMENTS_MAX));
+        let fields = IndexFields::parse(&["s.n"]).unwrap();
+        let fits = scores(INDEX_ELEMENTS_MAX);
         assert_eq!(fields.keys(&fits.to_object()).unwrap().keys.len(), INDEX_ELEMENTS_MAX);
     }
 

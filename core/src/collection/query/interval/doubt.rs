@@ -69,13 +69,14 @@ fn types(first: u8, last: u8) -> Interval {
 /// none there.
 fn unseen(test: &Test) -> Vec<Interval> {
     let texts_outside = |(from, to): (&str, &str)| {
-        let (all, inside) = (types(tag::STRING, tag::STRING), between(&from.into(), &to.into()));
+        let all = types(tag::STRING, tag::STRING);
+        let inside = between(&from.into(), &to.into());
         // The empty text is a missing value.
         [between(&"\0".into(), &from.into()), Interval::between(inside.upper, all.upper)]
     };
     let mut intervals = vec![types(tag::FALSE, tag::TRUE), types(tag::BINARY, tag::BINARY)];
-    let (numbers, timestamps) =
-        (types(tag::NUMBER, tag::NUMBER), types(tag::TIMESTAMP, tag::TIMESTAMP));
+    let numbers = types(tag::NUMBER, tag::NUMBER);
+    let timestamps = types(tag::TIMESTAMP, tag::TIMESTAMP);
     let mut of_moments = intervals.clone();
     of_moments.push(between(&f64::MIN.into(), &EPOCH_SECONDS.start.into()));
     of_moments.extend(texts_outside(USUAL_YEARS));

@@ -22,7 +22,8 @@ pub(super) fn sentence(subject: &Subject, records: &str, value: &Value) -> Strin
     let stored = stored.as_ref().unwrap_or(&subject.path).as_str();
     let items = value.as_array().unwrap_or(std::slice::from_ref(value));
     let example = items.iter().find(|item| subject.unfit.has(item)).unwrap_or(value);
-    let (such, sign) = (shown(example), if subject.is_descending { "-" } else { "" });
+    let such = shown(example);
+    let sign = if subject.is_descending { "-" } else { "" };
     let sorted = format!("{field:?} is sorted by its characters in {records}, such as {such}");
     let has_moment = !Reading::Time.read(example).is_null();
     match &subject.unfit {

@@ -128,7 +128,8 @@ fn finish(draft: Draft, read: f64) -> Plan {
         Access::Nothing => draft.how,
         _ => {
             let early = if estimate < draft.entries { ", until the limit is reached" } else { "" };
-            let (order, unit) = (order_in_words(draft.order), unit(&draft.access, estimate));
+            let order = order_in_words(draft.order);
+            let unit = unit(&draft.access, estimate);
             format!("{}; {order}about {estimate} {unit} to read{early}", draft.how)
         }
     };

@@ -235,7 +235,9 @@ impl Narrowing {
     /// Adds the values of other types if the index has any. The conditions must then be checked.
     fn resolve(&mut self, has_entries: impl FnOnce(&Interval) -> bool) {
         if let Some(doubt) = self.doubt.take().filter(|doubt| has_entries(&doubt.hull)) {
-            (self.intervals, self.points, self.is_widened) = (doubt.possible, false, true);
+            self.intervals = doubt.possible;
+            self.points = false;
+            self.is_widened = true;
             self.exact.clear();
         }
     }
@@ -379,7 +381,9 @@ fn union(
         used: Vec::new(),
         exact: Vec::new(),
     };
-    let (mut exact, mut bytes, mut shown) = (true, 0, Vec::new());
+    let mut exact = true;
+    let mut bytes = 0;
+    let mut shown = Vec::new();
     for branch in branches {
         let chosen = conditions.choosing(place, branch);
         let walk = walks(index, &chosen, statistics).into_iter().next()?;

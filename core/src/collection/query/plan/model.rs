@@ -51,7 +51,8 @@ impl ModelIndex {
     /// The index of all records; `None` if a record has two arrays in the indexed fields.
     fn build(fields: &[&str], sparse: bool, records: &BTreeMap<u64, Record>) -> Option<Self> {
         let fields = IndexFields::parse(fields).ok()?;
-        let (mut entries, mut holds_arrays) = (BTreeSet::new(), false);
+        let mut entries = BTreeSet::new();
+        let mut holds_arrays = false;
         for record in records.values() {
             let mut keys = fields.keys(&record.document.to_object()).ok()?;
             if (keys.from_elements || (fields.words().is_some() && sparse))
@@ -332,7 +333,8 @@ fn lists_too_long_for_points_are_read_as_one_range() {
         let filter = crate::doc! { "a": { "$in": list(150, 2) }, "b": { "$in": list(150, 3) } };
         let filter = Filter::parse(&filter.to_object()).unwrap();
         const { assert!(150 * 150 > PLAN_RANGES_MAX) };
-        let (sort, expected) = (Sort::default(), model.expected(&filter));
+        let sort = Sort::default();
+        let expected = model.expected(&filter);
         let drafts =
             drafts(&filter, &sort, &[model.indexes[0].stat("i", 0)], &Random(1, &model.indexes));
         assert!(drafts.iter().any(|draft| matches!(draft.access, Access::Index { .. })));

@@ -129,7 +129,8 @@ impl LedgerPart {
     /// Returns `None` if no record can match.
     pub(super) fn of(conditions: &Conjunction<'_>) -> Option<Self> {
         let seqs = Bounds::of(&conditions.tests(&Target::Seq), 0, i128::from(u64::MAX), number)?;
-        let (time_min, time_max) = (i128::from(i64::MIN), i128::from(i64::MAX));
+        let time_min = i128::from(i64::MIN);
+        let time_max = i128::from(i64::MAX);
         let times = Bounds::of(&conditions.tests(&Target::Time), time_min, time_max, micros)?;
         let range = LedgerRange {
             after_seq: seqs.after().and_then(|seq| u64::try_from(seq).ok()),

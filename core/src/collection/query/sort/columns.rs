@@ -21,7 +21,8 @@ impl Sort {
     pub fn excludes(&self, last: &[u8], range: impl Fn(&Target, bool) -> Option<Numbers>) -> bool {
         let first = self.0.first().filter(|key| self.time_of(key).is_none());
         first.and_then(|key| range(&key.target, !key.descending)).is_some_and(|numbers| {
-            let (mut best, is_descending) = (Vec::new(), self.begins_descending());
+            let mut best = Vec::new();
+            let is_descending = self.begins_descending();
             let code = if is_descending { numbers.highest() } else { FIRST };
             order::encode(&numbers.value(code), is_descending, &mut best);
             best.truncate(numbers.ordered_bytes().unwrap_or(usize::MAX));
@@ -43,7 +44,8 @@ impl Sort {
         };
         let column = stripe.needed(&first.target)?;
         // A rank is a code in the direction of the sort. The same function converts it back.
-        let (end, is_descending) = (column.highest() + 1, first.descending);
+        let end = column.highest() + 1;
+        let is_descending = first.descending;
         let rank = move |code: u64| if is_descending { end - code } else { code };
         let beginning = |at: u64| -> Result<Vec<u8>> {
             let mut key = Vec::new();

@@ -8,13 +8,15 @@ const SEQUENCE_STARTS: [&str; 7] =
 
 /// The text without colour codes, and with `%2F`, `\n` and `\u00e9` decoded. `None` if it has no such parts.
 pub(super) fn decoded(text: &str) -> Option<String> {
-    let (mut bytes, mut copied) = (Vec::new(), 0);
+    let mut bytes = Vec::new();
+    let mut copied = 0;
     for (at, byte) in text.bytes().enumerate() {
         if !matches!(byte, 0x1b | b'\\' | b'%' | b'#') || at < copied {
             continue;
         }
         let rest = &text[at..];
-        let (sequence, percent) = (sequence_bytes(rest), hex(rest, "%", 2));
+        let sequence = sequence_bytes(rest);
+        let percent = hex(rest, "%", 2);
         let escape = backslash_escape(rest);
         let Some(length) = sequence.or(percent.map(|_| 3)).or(escape.map(|it| it.1)) else {
             continue;

@@ -33,7 +33,8 @@ impl Phrase {
     /// Cuts a search at its spaces, except between quotes. Parts without words are left out.
     pub fn all_in(search: &str) -> Vec<Phrase> {
         let mut parts: Vec<&str> = Vec::new();
-        let (mut start, mut is_quoted) = (0, false);
+        let mut start = 0;
+        let mut is_quoted = false;
         for (at, character) in search.char_indices() {
             is_quoted ^= QUOTES.contains(&character);
             if character.is_whitespace() && !is_quoted {
@@ -59,7 +60,8 @@ impl Phrase {
         }
         // People search for `0.0.0.0/0` to find open firewall rules, and not every address.
         let network = Network::parse(typed).filter(|it| typed.contains('/') && !it.is_everything());
-        let (typed, punctuation) = (typed.to_owned(), Punctuation::of(inner));
+        let typed = typed.to_owned();
+        let punctuation = Punctuation::of(inner);
         Some(Phrase { typed, folded, is_open, punctuation, network, reads_all: true })
     }
 
@@ -112,7 +114,9 @@ impl Phrase {
         }
         let folded = self.may_fit(text).then(|| fold(text))?;
         let mut at = self.find_words(&folded)?;
-        let (gaps, mut counted, mut spaces) = (gaps(text), 0, 0);
+        let gaps = gaps(text);
+        let mut counted = 0;
+        let mut spaces = 0;
         loop {
             // The gap before the first word is the last space up to here.
             let end = at + folded[at..].chars().next()?.len_utf8();

@@ -8,7 +8,9 @@ use super::fold::{fold, plain_symbols, separates};
 
 /// The bytes of `text` before, between and after its words: one range for each space of `fold(text)`.
 pub(super) fn gaps(text: &str) -> Vec<Range<usize>> {
-    let (mut gaps, mut gap_start, mut at) = (Vec::new(), 0, 0);
+    let mut gaps = Vec::new();
+    let mut gap_start = 0;
+    let mut at = 0;
     for piece in text.split_inclusive(separates) {
         let letters = piece.trim_end_matches(separates);
         let words = match letters.is_ascii() {
@@ -98,7 +100,8 @@ impl Punctuation {
     /// at this end, and `mail_joiners` those that can join words of a mail address there.
     fn continues(&self, next: impl Iterator<Item = char>, typed: &str, mail_joiners: &str) -> bool {
         let mut next = next.skip(typed.chars().count());
-        let (first, second) = (next.next().unwrap_or(' '), next.next().unwrap_or(' '));
+        let first = next.next().unwrap_or(' ');
+        let second = next.next().unwrap_or(' ');
         match self.address {
             Some(Address::Ipv6) => {
                 first.is_ascii_hexdigit()

@@ -160,7 +160,8 @@ fn the_size_and_nesting_of_a_schema_are_limited() {
     assert!(error.detail().starts_with("the size of a schema in bytes is limited"), "{error}");
 
     let nested = |levels: usize| {
-        let (open, close) = (r#"{"items":"#.repeat(levels - 2), "}".repeat(levels - 2));
+        let open = r#"{"items":"#.repeat(levels - 2);
+        let close = "}".repeat(levels - 2);
         object(&format!(r#"{{"additionalProperties":{open}{{}}{close}}}"#))
     };
     Schema::compile(&nested(64)).unwrap();

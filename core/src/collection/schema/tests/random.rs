@@ -400,7 +400,10 @@ fn the_random_comparisons_cover_enough_cases() {
     use proptest::test_runner::TestRunner;
     let mut runner = TestRunner::deterministic();
     let word = keyword(any_schema());
-    let (mut compatible, mut changed, mut accepted, mut refused) = (0, 0, 0, 0);
+    let mut compatible = 0;
+    let mut changed = 0;
+    let mut accepted = 0;
+    let mut refused = 0;
     let cases = crate::cases::cases(1500) as usize;
     for _ in 0..cases {
         let older = source().new_tree(&mut runner).unwrap().current();

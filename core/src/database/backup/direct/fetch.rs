@@ -98,8 +98,11 @@ impl Options {
                 false => Ok(()),
             }
         };
-        let (group, cancel) = (self.restored_nodes.map(|_| 0), || Ok(()));
-        let (choose, check, cancel) = (&choose, &check, &cancel);
+        let group = self.restored_nodes.map(|_| 0);
+        let cancel = || Ok(());
+        let choose = &choose;
+        let check = &check;
+        let cancel = &cancel;
         let fetch = Fetch { options: self, bucket, folder, group, choose, check, cancel };
         let (source, state) = fetch.complete()?;
         let scope = self.restored_nodes.map_or(Scope::Whole, |nodes| {
@@ -184,7 +187,9 @@ impl Options {
         let check = |_: &Catalog, state: &Originals| {
             (digest_of(state) == awaited.sha256).then_some(()).ok_or_else(replaced)
         };
-        let (group, choose, check) = (Some(awaited.group), &choose, &check);
+        let group = Some(awaited.group);
+        let choose = &choose;
+        let check = &check;
         let fetch = Fetch { options: self, bucket, folder, group, choose, check, cancel };
         let (source, _) = fetch.complete()?;
         self.restore_source(source, dir, &[], &Scope::Group { incarnation })
@@ -194,7 +199,8 @@ impl Options {
 impl<'a> Fetch<'a> {
     /// Fills the folder. Returns what to restore from it, and the whole state.
     fn complete(&self) -> Result<(StoredState<'a>, Originals)> {
-        let (mut received, clock) = (Received::default(), &self.options.host.clock);
+        let mut received = Received::default();
+        let clock = &self.options.host.clock;
         let catalog = loop {
             let error = match self.update(&mut received) {
                 Ok(catalog) => break catalog,
@@ -209,7 +215,8 @@ impl<'a> Fetch<'a> {
             self.bucket.pause(PAUSE);
         };
         let (state, mirror) = received.begun.expect("a successful update has chosen the state");
-        let (SentState { originals, clock }, database_id) = (state, catalog.database_id);
+        let SentState { originals, clock } = state;
+        let database_id = catalog.database_id;
 
         // The folder gets the newest ends and descriptors. They decide which documents are erased.
         let needed: Vec<&(u32, Original)> = self.needed(&originals, database_id).collect();
@@ -257,7 +264,8 @@ impl<'a> Fetch<'a> {
 
     /// Receives what the folder lacks of the newest catalog. Returns this catalog.
     fn update(&self, received: &mut Received) -> Result<Catalog> {
-        let (host, head) = (&self.options.host, self.bucket.head()?);
+        let host = &self.options.host;
+        let head = self.bucket.head()?;
         received.last_us.get_or_insert_with(|| host.clock.monotonic_us());
         let unpacker = Unpacker::new(host, self.bucket, &head, true)?;
         let catalog: Catalog = unpacker.read(&head.catalog)?;
@@ -318,7 +326,8 @@ fn add_piece(
     piece: &Piece,
     content: Option<Bytes>,
 ) -> Result<()> {
-    let (object, path) = (&piece.object, unpacker.path(&piece.object));
+    let object = &piece.object;
+    let path = unpacker.path(&piece.object);
     let add = || {
         if piece.is_reference() {
             let is_added = mirror.put_reference(id, &unpacker.unpack(object, content)?)?;

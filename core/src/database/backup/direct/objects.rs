@@ -46,7 +46,8 @@ pub fn digest(bytes: &[u8]) -> String {
 impl Packer {
     /// Returns the object for `value`, and its content.
     pub fn pack(&self, random: &dyn Random, value: &impl Field) -> (StoredObject, Bytes) {
-        let (mut raw, mut packed) = (Vec::new(), vec![0]);
+        let mut raw = Vec::new();
+        let mut packed = vec![0];
         value.put(&mut raw);
         (raw.len() as u64).put(&mut packed);
         let codec = Compression::Lz4.compress(&raw, &mut packed);

@@ -126,7 +126,8 @@ fn erased_by(
     first_seq: u64,
     end_seq: u64,
 ) -> Result<Positions> {
-    let (erasures, mut erased) = (collection.erasures_for_table(), Positions::default());
+    let erasures = collection.erasures_for_table();
+    let mut erased = Positions::default();
     for leaf in &erasures.leaves {
         if wanted(leaf.seq) && leaf.first < end_seq && leaf.last >= first_seq {
             erased.add(&collection.erasure_at(leaf.seq)?.positions.within(first_seq, end_seq));
@@ -260,8 +261,8 @@ impl Packing<'_> {
         form: Form,
         object: StoredObject,
     ) -> Result<Piece> {
-        let (end_seq, is_later) =
-            (gap.first_seq + leaves.len() as u64, |seq: u64| seq >= gap.log.end_seq);
+        let end_seq = gap.first_seq + leaves.len() as u64;
+        let is_later = |seq: u64| seq >= gap.log.end_seq;
         let lost = gap.log.read(self.shard, |collection| {
             erased_by(collection, is_later, gap.first_seq, end_seq)
         })?;

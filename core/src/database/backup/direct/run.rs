@@ -145,7 +145,8 @@ impl<'a> Run<'a> {
         attempt: &'a Attempt<'a>,
     ) -> Result<Self> {
         // Begin with an empty catalog and without a key.
-        let (database_id, address) = (env.database_id, attempt.bucket.address());
+        let database_id = env.database_id;
+        let address = attempt.bucket.address();
         env.archive.check_backup(address, attempt.base.is_none())?;
         let mut run = Run {
             env,
@@ -172,7 +173,8 @@ impl<'a> Run<'a> {
             };
             run.has_references = run.catalog.pieces().any(Piece::is_reference);
             run.packer.key.clone_from(&unpacker.key);
-            let (logs, key) = (run.catalog.logs.clone(), unpacker.key.clone());
+            let logs = run.catalog.logs.clone();
+            let key = unpacker.key.clone();
             let own = Unpacker::with_key(attempt.bucket, key);
             run.outdated = Some(Outdated { unpacker: own, logs, erased: BTreeMap::new() });
             earlier = Some(unpacker);
@@ -204,7 +206,8 @@ impl<'a> Run<'a> {
         }
         // Switch to the new key. All pieces have to be sent again, and the earlier states are
         // encrypted with it now.
-        (run.packer.key, run.wrapped_key) = (Some(key), Some(wrapped));
+        run.packer.key = Some(key);
+        run.wrapped_key = Some(wrapped);
         run.catalog.logs.values_mut().for_each(|log| log.pieces.clear());
         if let Some(earlier) = earlier {
             for (time_us, listed) in std::mem::take(&mut run.catalog.states) {
@@ -302,7 +305,8 @@ impl<'a> Run<'a> {
                     if let Some(outdated) = &mut self.outdated {
                         outdated.erased.entry(growth.now.id).or_default().add(&erased);
                     }
-                    let (refers, log) = (self.refers, self.log(growth.now.id));
+                    let refers = self.refers;
+                    let log = self.log(growth.now.id);
                     log.advance(Original::clone(original), &erased);
                     if refers {
                         log.align(archived_end);
@@ -316,7 +320,8 @@ impl<'a> Run<'a> {
     /// Removes the references that this backup must not keep: all of them if it has copies. Otherwise those that do not name the current
     /// objects of this database. Their leaders then send them again, and fail if an object is lost.
     fn drop_references(&mut self, cut: &Originals) -> Result<()> {
-        let (archive, bucket) = (&self.env.archive, self.attempt.bucket);
+        let archive = &self.env.archive;
+        let bucket = self.attempt.bucket;
         let unpacker = Unpacker::with_key(bucket, self.packer.key.clone());
         let is_sound = |piece: &Piece| {
             supervision::check_rights()?;
@@ -334,7 +339,8 @@ impl<'a> Run<'a> {
             })
         };
         for (_, original) in &cut.collections {
-            let (keeps, id) = (self.refers || !self.can_copy, original.descriptor.id);
+            let keeps = self.refers || !self.can_copy;
+            let id = original.descriptor.id;
             for (first_seq, piece) in self.log(id).pieces.clone() {
                 if piece.is_reference() && !(keeps && is_sound(&piece)?) {
                     self.log(id).pieces.remove(&first_seq);
@@ -423,7 +429,9 @@ impl<'a> Run<'a> {
             }
         }
         cut.time_us = self.catalog.time_of(&cut);
-        let (time_us, is_partial, sha256) = (cut.time_us, cut.partial.is_some(), digest_of(&cut));
+        let time_us = cut.time_us;
+        let is_partial = cut.partial.is_some();
+        let sha256 = digest_of(&cut);
         let object =
             self.store(&SentState { originals: cut, clock: self.env.clock_mark(time_us) })?;
         self.catalog.states.insert(time_us, ListedState { is_partial, sha256, object });

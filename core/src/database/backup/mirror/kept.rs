@@ -66,9 +66,11 @@ impl Mirror {
         let has_drop =
             kept.values().any(|it| it.is_dropped) && !self.restart.collections.is_empty();
         let before = if has_drop { self.descriptors()? } else { BTreeMap::new() };
-        let (mut files, mut keeps_more) = (Vec::new(), false);
+        let mut files = Vec::new();
+        let mut keeps_more = false;
         for id in self.restart.collections.keys() {
-            let (stored, status) = (self.copy.kept(*id)?, before.get(id).map(|it| it.status));
+            let stored = self.copy.kept(*id)?;
+            let status = before.get(id).map(|it| it.status);
             let mut next = None;
             if let Some(wanted) =
                 kept.get(id).filter(|_| stored.is_some() || status != Some(Status::Purged))
@@ -85,7 +87,8 @@ impl Mirror {
         kept.retain(|id, _| self.restart.collections.contains_key(id));
 
         // The state comes first, because a later call adds none for files that it finds.
-        let (vfs, all) = (&*self.host.vfs, Keep { last: u32::MAX, ..Keep::default() });
+        let vfs = &*self.host.vfs;
+        let all = Keep { last: u32::MAX, ..Keep::default() };
         if keeps_more {
             states::add(vfs, &self.dir, self.database_id, &self.restart, &all)?;
         }
@@ -103,7 +106,8 @@ impl Mirror {
         wanted: &Positions,
         known: Option<Positions>,
     ) -> Result<(Positions, bool)> {
-        let (log, mut missing) = (self.log(id), Positions::default());
+        let log = self.log(id);
+        let mut missing = Positions::default();
         let mut all = wanted.within(0, self.restart.collections[&id].end_seq);
         let mut new = all.clone();
         new.remove(&known.unwrap_or_default());

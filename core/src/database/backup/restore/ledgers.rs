@@ -114,7 +114,8 @@ impl Options {
             }
         };
         if self.parent.is_none() {
-            let (database, lineage) = (database_id.to_string(), incarnation);
+            let database = database_id.to_string();
+            let lineage = incarnation;
             archive.set_identity(Identity {
                 database,
                 lineage,
@@ -128,8 +129,8 @@ impl Options {
         // Copy one ledger after the other, and collect their ends in the restart point `next`.
         let time = Timestamp::from_micros(promised.last_time_us).to_string();
         let lacks = promised.partial.as_ref().map(partial::lacking);
-        let (mut report, mut requested) =
-            (RestoreReport { time, lacks, ..RestoreReport::default() }, Vec::new());
+        let mut report = RestoreReport { time, lacks, ..RestoreReport::default() };
+        let mut requested = Vec::new();
         report.can_have_objects = !followed.is_empty();
         let mut unsigned = Vec::new();
         for (id, promised) in &promised.collections {

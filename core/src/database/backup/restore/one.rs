@@ -96,7 +96,8 @@ impl OneLedger<'_> {
             Err(error) if !is_lost(&error) => return Err(error),
             _ => {}
         }
-        let (end, mut missing) = (ledger.sync()?, Positions::default());
+        let end = ledger.sync()?;
+        let mut missing = Positions::default();
         for leaf in ledger.iter(0, true).for_hashing() {
             let leaf = leaf?;
             if matches!(leaf.slot, Slot::Erased(_)) {
@@ -168,7 +169,8 @@ impl OneLedger<'_> {
 
 /// The number of records among the leaves `positions`.
 pub(super) fn count_records(ledger: &Ledger, positions: &Positions) -> Result<u64> {
-    let (mut reader, mut records) = (ledger.reader(), 0);
+    let mut reader = ledger.reader();
+    let mut records = 0;
     for seq in positions.iter() {
         records +=
             u64::from(reader.read_leaf(seq)?.is_some_and(|leaf| leaf.kind == LeafKind::Record));

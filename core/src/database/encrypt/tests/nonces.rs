@@ -138,7 +138,9 @@ impl VfsFile for NotingFile {
 
 #[test]
 fn no_nonce_repeats_in_a_database_that_crashes_again_and_again() {
-    let (mut disk, key, nonces) = (SimDisk::new(), master(), Nonces::default());
+    let mut disk = SimDisk::new();
+    let key = master();
+    let nonces = Nonces::default();
     for run in 0..6 {
         let vfs = Noting { disk: disk.clone(), nonces: nonces.clone() };
         let host = Host { vfs: Arc::new(vfs), ..host(&disk, run) };

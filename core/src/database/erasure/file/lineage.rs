@@ -44,7 +44,8 @@ impl Lineage {
         }
         let mut incarnations = Vec::from_iter(incarnations);
         incarnations.dedup_by_key(|(incarnation, _)| *incarnation);
-        let (mut ends, mut from_seq) = (Vec::new(), 0);
+        let mut ends = Vec::new();
+        let mut from_seq = 0;
         for ((incarnation, _), (next, next_us)) in
             incarnations.iter().zip(incarnations.iter().skip(1))
         {

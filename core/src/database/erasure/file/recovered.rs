@@ -26,7 +26,8 @@ impl ErasureFile {
     /// Returns the records of `view` whose erasure the replica has missed. All its leaves must be in blocks. Adds the result to
     /// `applied`.
     pub fn missed(&self, view: &View, applied: &mut AppliedErasures) -> Result<Positions> {
-        let (descriptor, name) = (&*view.descriptor, &view.descriptor.name);
+        let descriptor = &*view.descriptor;
+        let name = &view.descriptor.name;
         let Some(listed) = self.listed(descriptor.id) else { return Ok(Positions::default()) };
         let mut other_blocks = 0;
         let mut find = |blocks| {
@@ -39,7 +40,8 @@ impl ErasureFile {
                 &mut other_blocks,
             )
         };
-        let (mut erased, mut postponed) = (find(&listed.blocks[..])?, find(&listed.postponed[..])?);
+        let mut erased = find(&listed.blocks[..])?;
+        let mut postponed = find(&listed.postponed[..])?;
         let known = view.collection.erasures.load_full();
         erased.remove(&known.positions);
         for done in [&known.positions, &erased, &postponed_positions(view)?] {

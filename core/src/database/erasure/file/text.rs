@@ -92,7 +92,8 @@ impl ErasureFile {
                 self.collections.last_mut()?.lineage.holds_us.insert(rest.parse().ok()?);
             }
             "block" | "postponed" => {
-                let ((id, rest), last) = (rest.split_once(' ')?, self.collections.last_mut()?);
+                let (id, rest) = rest.split_once(' ')?;
+                let last = self.collections.last_mut()?;
                 let blocks = if word == "block" { &mut last.blocks } else { &mut last.postponed };
                 let id = id.parse().ok().filter(|id| blocks.last().is_none_or(|it| it.id < *id))?;
                 let (hash, runs) = rest.split_once(' ')?;

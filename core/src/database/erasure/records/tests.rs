@@ -49,7 +49,8 @@ fn a_cancelled_erasure_erases_nothing() {
 
 #[test]
 fn an_erased_record_is_gone_from_all_reads_and_files() {
-    let (disk, clock) = (SimDisk::new(), SimClock::new(0));
+    let disk = SimDisk::new();
+    let clock = SimClock::new(0);
     let db = open(&disk, &clock, 1);
     let users = db.create_collection("users", plain()).unwrap();
     users
@@ -104,7 +105,8 @@ fn check_again(disk: &SimDisk, clock: &SimClock) {
 
 #[test]
 fn revisions_are_erased_one_by_one_or_together() {
-    let (disk, clock) = (SimDisk::new(), SimClock::new(0));
+    let disk = SimDisk::new();
+    let clock = SimClock::new(0);
     let db = open(&disk, &clock, 1);
     let users = db.create_collection("users", plain().revisions(true)).unwrap();
     for number in 1..=3 {

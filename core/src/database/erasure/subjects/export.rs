@@ -72,7 +72,8 @@ impl SubjectExport {
 
     /// Combines the pages of all groups of a cluster. The result ends where the first of them ends.
     pub fn combined(parts: Vec<SubjectExport>) -> Result<SubjectExport> {
-        let (mut whole, mut ends) = (SubjectExport::default(), Vec::new());
+        let mut whole = SubjectExport::default();
+        let mut ends = Vec::new();
         for part in parts {
             ends.extend(part.cursor.as_deref().map(place_of).transpose()?);
             whole.records.extend(part.records);
@@ -110,7 +111,8 @@ impl Eraser<'_> {
         page.not_searched.extend(not_searched.into_iter().filter(|_| is_first));
         let mut bytes = 0;
         for collection in marked {
-            let (view, name) = (collection.view, &collection.view.descriptor.name);
+            let view = collection.view;
+            let name = &collection.view.descriptor.name;
             if *name < first_name || (page.cursor.is_some() && !is_first) {
                 continue;
             }

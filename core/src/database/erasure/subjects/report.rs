@@ -157,7 +157,9 @@ impl SubjectReport {
         self.found += part.found;
         self.earlier_revisions += part.earlier_revisions;
         self.made_at = std::mem::take(&mut self.made_at).max(part.made_at);
-        (self.reason, self.on, self.is_dry_run) = (part.reason, part.on, part.is_dry_run);
+        self.reason = part.reason;
+        self.on = part.on;
+        self.is_dry_run = part.is_dry_run;
         self.conclude();
     }
 

@@ -99,7 +99,8 @@ impl Eraser<'_> {
         state: &'v ShardState,
         query: &SubjectQuery<'_>,
     ) -> Result<(Vec<MarkedCollection<'v>>, Vec<String>)> {
-        let (mut marked, mut not_searched) = (Vec::new(), Vec::new());
+        let mut marked = Vec::new();
+        let mut not_searched = Vec::new();
         for (name, id) in state.names.iter().filter(|(name, _)| query.covers(name)) {
             let Some(view) = state.live(*id) else { continue };
             let versions = self.schema_versions(view)?;
@@ -170,9 +171,11 @@ impl MarkedCollection<'_> {
     /// Finds the records about a person. `erased_before` are those that earlier calls for this person have erased. The
     /// result also describes what remains of their keys.
     pub fn search(&self, query: &SubjectQuery<'_>, erased_before: &Positions) -> Result<Found> {
-        let (view, collection) = (self.view, &self.view.collection);
+        let view = self.view;
+        let collection = &self.view.collection;
         let marks: Vec<_> = self.schemas.iter().filter_map(SubjectMarks::of).collect();
-        let (mut found, mut earlier_keys) = (Found::default(), BTreeSet::new());
+        let mut found = Found::default();
+        let mut earlier_keys = BTreeSet::new();
         let mut reader = collection.ledger.reader();
         for seq in 0..view.end_seq {
             supervision::check()?;

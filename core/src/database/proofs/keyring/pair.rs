@@ -55,7 +55,8 @@ impl KeyPair {
     pub(in crate::database) fn rotation_text(&self) -> String {
         let cose = self.cose.as_ref().map(|key| format!("{key}\n")).unwrap_or_default();
         let until = Timestamp::from_micros(self.overlap_until_us);
-        let (name, log) = (self.log.name(), &self.log);
+        let name = self.log.name();
+        let log = &self.log;
         format!("{ROTATION}\n{name}\n{}\n{until}\n{log}\n{cose}", self.number)
     }
 

@@ -83,7 +83,8 @@ mod tests {
     fn a_revocation_can_name_thousands_of_logs() {
         let dir = tempfile::tempdir().unwrap();
         let db = Db::open(dir.path().join("data")).unwrap();
-        let (database, shard) = (db.database(), &db.database().shard);
+        let database = db.database();
+        let shard = &db.database().shard;
         database.keys().rotate(&KeySource::Folder, Duration::ZERO).unwrap();
         let keyring = database.keyring.get().unwrap();
         let id = keyring.pairs()[0].log.id();

@@ -14,7 +14,8 @@ impl KeyManager<'_> {
     /// The secret keys in the key folder, one per line. Errors: `not_found` if the folder has none.
     pub fn export(&self) -> Result<String> {
         self.scope.check_open()?;
-        let (env, mut lines) = (&self.shard.env, String::new());
+        let env = &self.shard.env;
+        let mut lines = String::new();
         for pair in Keyring::recorded(self.shard)?.iter().filter(|it| it.revocation.is_none()) {
             let paths = key_paths(&env.dir, pair.number);
             for (path, kind) in paths.iter().zip([KeyKind::Log, KeyKind::Cose]) {

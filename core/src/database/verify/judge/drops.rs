@@ -17,7 +17,8 @@ pub fn adopt_kept(
     let Some(copy) = from.copy.filter(|_| is_unknown) else {
         return Ok(None);
     };
-    let (kept, log) = (copy.kept_records(id)?, copy.log(id));
+    let kept = copy.kept_records(id)?;
+    let log = copy.log(id);
     let Some((first, last)) = kept.first().zip(kept.last()) else { return Ok(None) };
     let time_of = |seq| log.leaf(seq).map(|leaf| leaf.map_or(0, |it| it.time_us));
     watch.waiting.push(Waiting {
@@ -43,11 +44,10 @@ pub fn judge_drop(
     descriptor: &Descriptor,
     from: &Sources<'_>,
 ) -> Result<Vec<Event>> {
-    let (mut events, log) = (Vec::new(), from.copy.map(|copy| copy.log(descriptor.id)));
-    let (leaves, copied) = (
-        descriptor.tombstone.as_ref().map_or(0, |it| it.size),
-        log.as_ref().map_or(0, CopiedLog::records),
-    );
+    let mut events = Vec::new();
+    let log = from.copy.map(|copy| copy.log(descriptor.id));
+    let leaves = descriptor.tombstone.as_ref().map_or(0, |it| it.size);
+    let copied = log.as_ref().map_or(0, CopiedLog::records);
     let what = |verb: &str| match from.copy {
         Some(_) => format!(
             "the collection was {verb} {}, with {leaves} entries; the monitor has copied {copied} records",
@@ -70,7 +70,9 @@ pub fn judge_drop(
         };
         let until_us = until_us.max(seen_end_us);
         let is_early = seen_end_us > from.now_us + MINIMUM_ERROR_US;
-        let (time_us, seen_us, has_alarm) = (leaf.time_us, from.now_us, rule.is_some() || is_early);
+        let time_us = leaf.time_us;
+        let seen_us = from.now_us;
+        let has_alarm = rule.is_some() || is_early;
         watch.waiting.push(Waiting {
             time_us,
             seen_us,

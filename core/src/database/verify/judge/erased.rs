@@ -77,9 +77,10 @@ impl Erased {
         now_us: i64,
     ) -> (Waiting, Option<Event>) {
         let end = |days: u64| self.youngest_us.filter(|_| days > 0).map_or(0, |it| after(it, days));
-        let (min_days, stated_days) =
-            (rules.min_days, stated_days(leaf, erasure, rules).unwrap_or(0));
-        let (minimum_us, expiry_us) = (end(min_days), end(stated_days));
+        let min_days = rules.min_days;
+        let stated_days = stated_days(leaf, erasure, rules).unwrap_or(0);
+        let minimum_us = end(min_days);
+        let expiry_us = end(stated_days);
         let written = watch.written_after.iter().rfind(|(seq, _)| Some(*seq) <= self.last_seq);
         let seen_end_us =
             written.filter(|_| min_days > 0).map_or(0, |(_, it)| after(*it, min_days));

@@ -107,7 +107,8 @@ impl Rules {
         let min_days = settings.get("retain_min_days").and_then(Value::as_i64).unwrap_or(0);
         self.min_days = self.min_days.max(min_days.max(0).unsigned_abs());
         let max_days = settings.get("retain_max_days").and_then(Value::as_i64).unwrap_or(0);
-        (self.max_days, self.is_restored) = (max_days.unsigned_abs(), false);
+        self.max_days = max_days.unsigned_abs();
+        self.is_restored = false;
         let before = std::mem::replace(&mut self.holds, holds);
         Ok(before.into_keys().filter(|name| !self.holds.contains_key(name)).collect())
     }
@@ -126,7 +127,8 @@ fn invalid_hold() -> Error {
 impl Watch {
     /// Forgets the removals that the copy may follow at `now_us`. Returns their number.
     pub fn release(&mut self, delay_us: i64, now_us: i64) -> usize {
-        let (before, holds) = (self.waiting.len(), &self.rules.holds);
+        let before = self.waiting.len();
+        let holds = &self.rules.holds;
         self.waiting.retain(|it| {
             it.has_alarm
                 || now_us < it.until_us.max(it.seen_us.saturating_add(delay_us))

@@ -47,7 +47,8 @@ impl Truth {
 
 /// Runs random writes, and a random part of them again after a crash, and so on.
 fn check(seed: u64, crashes: usize) {
-    let (keys, mut dice) = (folder(), Dice::new(seed));
+    let keys = folder();
+    let mut dice = Dice::new(seed);
     let mut disk = SimDisk::new();
     let created = disk.create(Path::new(PATH), false).unwrap();
     EncryptedFile::create(created, &keys, Arc::new(SimRandom::new(seed)), true).unwrap();
@@ -56,7 +57,8 @@ fn check(seed: u64, crashes: usize) {
     let truth = Arc::new(Mutex::new(Truth::default()));
     for crash in 0..crashes {
         let images = Arc::new(Mutex::new(Vec::new()));
-        let (seen, taken) = (truth.clone(), images.clone());
+        let seen = truth.clone();
+        let taken = images.clone();
         let first = seed * 1_000_000;
         disk.observe(Some(Arc::new(move |disk, op| {
             let mode = CrashMode::HONEST[op.index as usize % 4];
@@ -120,7 +122,8 @@ fn synced_bytes_survive_every_power_loss_whatever_is_written_after_them() {
 
 #[test]
 fn every_changed_byte_is_detected_or_harmless() {
-    let (keys, disk) = (folder(), SimDisk::new());
+    let keys = folder();
+    let disk = SimDisk::new();
     let created = disk.create(Path::new(PATH), false).unwrap();
     let file = EncryptedFile::create(created, &keys, Arc::new(SimRandom::new(1)), true).unwrap();
     let written: Vec<u8> = (0..3 * CHUNK_BYTES + 100).map(|at| (at / 7) as u8).collect();
@@ -141,7 +144,8 @@ fn every_changed_byte_is_detected_or_harmless() {
 
 #[test]
 fn exchanged_chunks_are_detected() {
-    let (keys, disk) = (folder(), SimDisk::new());
+    let keys = folder();
+    let disk = SimDisk::new();
     let created = disk.create(Path::new(PATH), false).unwrap();
     let file = EncryptedFile::create(created, &keys, Arc::new(SimRandom::new(1)), true).unwrap();
     file.write_all_at(&vec![7; 3 * CHUNK_BYTES], 0).unwrap();

@@ -66,7 +66,8 @@ fn a_running_node_keeps_a_replica_that_has_no_other_place() {
 fn random_layout(seed: u64) -> Layout {
     let dice = std::cell::RefCell::new(Dice::new(seed));
     let below = |count: u64| dice.borrow_mut().below(count);
-    let (count, regions) = (1 + below(8), 1 + below(3));
+    let count = 1 + below(8);
+    let regions = 1 + below(3);
     let nodes = (1..=count).map(|number| {
         let usual = node(&below(regions).to_string());
         (number, Node { keeps_replicas: below(8) > 0, is_drained: below(10) == 0, ..usual })

@@ -77,7 +77,8 @@ fn a_disk_that_is_full_at_any_step_contains_only_tables_in_use() {
         let events = db.create_collection("events", Default::default()).unwrap();
         events.create_index("by_number", &["number"], IndexOptions::default()).unwrap();
         fill(&db, "events", 2);
-        let (shard, collection) = (&db.database().shard, collection(&db, "events"));
+        let shard = &db.database().shard;
+        let collection = collection(&db, "events");
         let work = || -> Result<()> {
             while run_round(shard, Thread::Tables, &CancelFlag::default())? == Next::Again {}
             Ok(())
@@ -104,7 +105,8 @@ fn a_disk_that_is_full_at_any_step_contains_only_tables_in_use() {
 fn a_merge_that_needs_too_much_space_writes_nothing_and_does_not_delay_a_smaller_one() {
     let disk = Arc::new(SimDisk::new());
     let db = with_tables(&disk, [("large", 3), ("small", 2)]);
-    let (shard, cancel) = (&db.database().shard, CancelFlag::default());
+    let shard = &db.database().shard;
+    let cancel = CancelFlag::default();
     let small = collection(&db, "small").tables.load_full();
     let small_bytes = small.tables().map(|table| table.meta().file_bytes).sum();
     disk.set_free_bytes(Some(small_bytes));
@@ -147,7 +149,8 @@ fn a_flush_in_the_middle_of_an_erasure_writes_no_entry_of_the_record() {
     people.insert(("a", doc! {})).unwrap();
     let seq = people.insert(("ada", doc! {})).unwrap().seq;
     db.rotate("people").unwrap();
-    let (shard, collection) = (&db.database().shard, collection(&db, "people"));
+    let shard = &db.database().shard;
+    let collection = collection(&db, "people");
     let positions = Positions::from_runs([(seq, seq)]);
     let erasure = Erasure { positions, records: 1, keys: 1, reason: String::new() };
 

@@ -12,7 +12,8 @@ use crate::{ArchiveSettings, Code, CollectionOptions, Durability, Options, Tunin
 const DAY_US: u64 = 86_400_000_000;
 
 fn machine() -> (SimDisk, SimClock, Options) {
-    let (disk, clock) = (SimDisk::new(), SimClock::new(1_700_000_000_000_000));
+    let disk = SimDisk::new();
+    let clock = SimClock::new(1_700_000_000_000_000);
     let tuning = Tuning { ledger_segment_bytes: 4 << 10, ..Tuning::for_memory(4 << 20) };
     let host = Host::simulated(Arc::new(disk.clone()), clock.clone(), 1);
     (disk, clock, Options::new().host(host).tuning(tuning))
@@ -34,7 +35,8 @@ fn a_simulation_expires_records_and_writes_the_toml_files() {
 
 #[test]
 fn a_simulation_moves_segments_and_an_outage_is_not_a_failure() {
-    let ((_, clock, options), stores) = (machine(), MemoryStores::default());
+    let (_, clock, options) = machine();
+    let stores = MemoryStores::default();
     let settings =
         ArchiveSettings { place: "s3://old".into(), after: "0s".into(), ..Default::default() };
     let db =

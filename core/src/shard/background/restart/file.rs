@@ -284,7 +284,8 @@ impl RestartPoint {
         database_id: CollectionId,
         shard: u32,
     ) -> Result<()> {
-        let (path, bytes) = (Self::path(dir, shard), self.encode(database_id, shard));
+        let path = Self::path(dir, shard);
+        let bytes = self.encode(database_id, shard);
         match self.member {
             // The id of the cluster is a secret of its nodes.
             Some(_) => Replacement::of(&path).readers(Readers::Group).write(vfs, &bytes),

@@ -63,7 +63,8 @@ fn a_command_that_inserts_one_record_needs_ten_syncs() {
 fn closing_many_collections_on_a_slow_disk_takes_about_a_second_and_loses_nothing() {
     const COLLECTIONS: usize = 200;
     const SYNC_US: u64 = 10_000;
-    let (disk, clock) = (SimDisk::new(), SimClock::new(0));
+    let disk = SimDisk::new();
+    let clock = SimClock::new(0);
     let host = Host::simulated(Arc::new(disk.clone()), clock.clone(), 1);
     let db = Options::new().host(host).open("/db").unwrap();
     for number in 0..COLLECTIONS {

@@ -13,7 +13,8 @@ use crate::{Code, Collection, Db, Error, Options, Result, doc};
 
 /// Opens a database with worker threads, a simulated disk and a simulated clock.
 fn open() -> (Arc<SimDisk>, SimClock, Db, Collection) {
-    let (disk, clock) = (Arc::new(SimDisk::new()), SimClock::new(1_000_000));
+    let disk = Arc::new(SimDisk::new());
+    let clock = SimClock::new(1_000_000);
     let host =
         Host { background: Background::Threads, ..Host::simulated(disk.clone(), clock.clone(), 1) };
     let db = Options::new().host(host).open(Path::new("/db")).unwrap();

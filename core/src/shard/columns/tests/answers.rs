@@ -136,7 +136,8 @@ impl Dice {
             };
         }
         let mut part = || Value::from(one("int", self.value("int", at)));
-        let (first, second) = (part(), part());
+        let first = part();
+        let second = part();
         line.insert("parts", if self.below(60) == 0 { vec![first, second].into() } else { first });
         if self.below(30) == 0 { 7.into() } else { line.into() }
     }
@@ -194,7 +195,8 @@ impl Dice {
         for _ in 0..self.below(3) {
             let numbers = ["int", "amount", "$number(mixed)", "price", "short", "ratio"];
             let numbers = [&numbers[..], &["lines.price", "lines.parts.int"]].concat();
-            let (any, number) = (self.pick(&FIELDS), self.pick(&numbers));
+            let any = self.pick(&FIELDS);
+            let number = self.pick(&numbers);
             groups = match self.below(5) {
                 0 => groups.sum(number),
                 1 => groups.avg(number),
@@ -214,7 +216,8 @@ fn one(name: &str, value: impl Into<Value>) -> Object {
 /// The answers to some questions, as text.
 pub(super) fn answers(records: &Collection, seed: u64) -> Vec<(String, Result<String>)> {
     let dice = &mut Dice(StdRng::seed_from_u64(seed));
-    let (filter, all_revisions) = (dice.filter(&FIELDS, 0), dice.below(5) == 0);
+    let filter = dice.filter(&FIELDS, 0);
+    let all_revisions = dice.below(5) == 0;
     let as_of_seq = (dice.below(3) == 0).then(|| dice.below(4 * ROWS) as u64);
     let groups = Aggregate { filter: filter.clone(), as_of_seq, all_revisions, ..dice.groups() };
     let mut sort = vec![format!("{}{}", dice.pick(&["", "-"]), dice.pick(&FIELDS))];
@@ -269,7 +272,8 @@ fn compare(revisions: bool, time: Option<&str>, seeds: std::ops::Range<u64>) {
         for records in &both {
             let mut dice = Dice(StdRng::seed_from_u64(seeds.start + range.start as u64));
             for at in range.clone() {
-                let (key, document) = (dice.below(KEYS), dice.document(at));
+                let key = dice.below(KEYS);
+                let document = dice.document(at);
                 match revisions {
                     true => records.put(&format!("k{key}"), document, None).unwrap(),
                     false => records.insert((format!("k{at}"), document)).unwrap(),
@@ -292,7 +296,8 @@ fn compare(revisions: bool, time: Option<&str>, seeds: std::ops::Range<u64>) {
                 let found = records.find(doc! { "word": "ab" }).unwrap().all().unwrap();
                 let keys: Vec<&str> = found.iter().map(|record| &*record.key).collect();
                 // The files keep the erased values until the next background work.
-                let (revisions, reason) = (ErasedRevisions::All, "a test".into());
+                let revisions = ErasedRevisions::All;
+                let reason = "a test".into();
                 records
                     .erase(&keys, &EraseOptions { revisions, reason, in_background: true })
                     .unwrap();

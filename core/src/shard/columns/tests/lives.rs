@@ -17,7 +17,8 @@ const SECRET: &str = "name-0123";
 fn insert(events: &Collection, numbers: Range<i64>) -> Result<()> {
     let noise = |n: i64, factor: i64| format!("{:x}", n.wrapping_mul(factor));
     let event = |n: i64| {
-        let (name, text) = (format!("name-{n:04}"), noise(n, 0x2545_f491_4f6c_dd1d).repeat(4));
+        let name = format!("name-{n:04}");
+        let text = noise(n, 0x2545_f491_4f6c_dd1d).repeat(4);
         doc! { "n": n, "kind": n % 50, "name": name, "text": text }
     };
     events.insert_many(numbers.map(|n| (format!("k{n}"), event(n)))).map(drop)
@@ -136,7 +137,8 @@ fn the_name_of_an_imported_field_goes_with_its_last_record() {
     insert(&events, 200..RECORDS).unwrap();
     db.close().unwrap();
     let erase_some = |numbers: Range<i64>| {
-        let (db, keys) = (open(&disk), Vec::from_iter(numbers.map(|n| format!("s{n}"))));
+        let db = open(&disk);
+        let keys = Vec::from_iter(numbers.map(|n| format!("s{n}")));
         erase(&db.collection("e"), &Vec::from_iter(keys.iter().map(String::as_str))).unwrap();
         db.close().map(|()| has_secret(&disk)).unwrap()
     };
@@ -207,7 +209,8 @@ fn the_name_of_a_field_is_stored_only_with_a_value_or_a_setting() {
 fn columns_return_after_their_folder_was_deleted() {
     let disk = SimDisk::new();
     let db = open(&disk);
-    let (events, files) = (filled(&db, "kind"), column_files(&disk));
+    let events = filled(&db, "kind");
+    let files = column_files(&disk);
     files.iter().for_each(|file| disk.unlink(file).unwrap());
     disk.remove_dir(files[0].parent().unwrap()).unwrap();
     used(&events, doc! { "kind": 7 });
@@ -226,7 +229,8 @@ fn a_stripe_without_values_changes_no_extreme_and_hides_no_unread_value() {
     assert_eq!(highest[0].get("max.late").unwrap(), Some((RECORDS - 1).into()));
     // The second query knows the ranges of the files.
     for _ in 0..2 {
-        let (tally, early) = (crate::Tally::default(), crate::Timestamp::from_micros(0));
+        let tally = crate::Tally::default();
+        let early = crate::Timestamp::from_micros(0);
         let find = events.find(doc! { "$time(at)": { "$lt": early } }).unwrap();
         assert_eq!((find.tallying(&tally).count().unwrap(), tally.take().len()), (0, 1));
     }
@@ -243,7 +247,8 @@ fn a_file_of_the_first_version_is_used() {
         disk.write_file(std::path::Path::new(&earlier), disk.read_file(&file));
         crate::disk::Vfs::unlink(&disk, &file).unwrap();
     }
-    let (db, files) = (open(&disk), column_files(&disk));
+    let db = open(&disk);
+    let files = column_files(&disk);
     db.settle().unwrap();
     assert_eq!(used(&db.collection("e"), doc! { "kind": 7 }), (vec!["kind".to_owned()], 12));
     assert_eq!((column_files(&disk), faults(&db)), (files, vec![]));
@@ -253,7 +258,8 @@ fn a_file_of_the_first_version_is_used() {
 fn a_worker_that_runs_before_a_setting_is_published_does_not_miss_it() {
     let disk = SimDisk::new();
     let db = open(&disk);
-    let (events, shard) = (filled(&db, "kind"), db.database().shard.clone());
+    let events = filled(&db, "kind");
+    let shard = db.database().shard.clone();
     for (columns, files) in [("-*", 0), ("kind", 3)] {
         let worker = shard.clone();
         let look = move || {
@@ -299,7 +305,8 @@ fn a_crash_at_any_step_leaves_right_answers_and_no_erased_text() {
     assert!(has_secret(&template));
     for step in crate::cases::sample(5, 0..) {
         let disk = template.process_crash_image();
-        let (db, mut is_erased) = (open(&disk), false);
+        let db = open(&disk);
+        let mut is_erased = false;
         disk.crash_at(disk.ops() + step);
         let mut work = || {
             erase(&db.collection("e"), &["k123"])?;

@@ -60,7 +60,8 @@ impl BatchBuilder {
         let head_offset = self.payload.len();
         self.payload.extend_from_slice(&collection.0);
         self.payload.extend_from_slice(&[0; 12]);
-        let (slots, index_keys) = (Vec::new(), Vec::new());
+        let slots = Vec::new();
+        let index_keys = Vec::new();
         self.parts.push(Part { collection, first_seq: 0, slots, index_keys, head_offset });
     }
 

@@ -103,7 +103,8 @@ impl<'a> NewRecord<'a> {
             out.extend_from_slice(&(actor.len() as u16).to_le_bytes());
             out.extend_from_slice(actor.as_bytes());
         }
-        let (key_len, body_len) = (key.len() as u16, self.body.len() as u32);
+        let key_len = key.len() as u16;
+        let body_len = self.body.len() as u32;
         if flags & FLAG_KEY_IN_BODY != 0 {
             let (head, head_bytes) = keyed_head(key_len);
             out.extend_from_slice(&head[..head_bytes]);

@@ -54,7 +54,8 @@ fn writers_are_slowed_and_stopped_by_late_compaction_and_continue_after_it() {
     let dir = tempfile::tempdir().unwrap();
     let mut tuning = Tuning::for_memory(16 << 20);
     tuning.flush_bytes_max = 4 << 10;
-    (tuning.compaction.level0_slow_tables, tuning.compaction.level0_stop_tables) = (6, 10);
+    tuning.compaction.level0_slow_tables = 6;
+    tuning.compaction.level0_stop_tables = 10;
     let options = Options::new().tuning(tuning).durability(Durability::None);
     let db = options.open(dir.path().join("data")).unwrap();
     let events = db.create_collection("events", Default::default()).unwrap();
@@ -70,7 +71,8 @@ fn writers_are_slowed_and_stopped_by_late_compaction_and_continue_after_it() {
     let oldest = collection.tables.load().level(0)[0].meta().number;
     collection.table_work.lock().busy.insert(oldest);
 
-    let (written, enough) = (AtomicU64::new(0), AtomicBool::new(false));
+    let written = AtomicU64::new(0);
+    let enough = AtomicBool::new(false);
     let waits = WaitCounter::default();
     std::thread::scope(|scope| {
         scope.spawn(|| {

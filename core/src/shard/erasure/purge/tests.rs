@@ -24,7 +24,8 @@ fn a_damaged_file_of_a_dropped_collection_prevents_neither_writes_nor_opening() 
         let disk = SimDisk::new();
         let db = open(disk.clone(), 1);
         let create = |name| db.create_collection(name, Default::default()).unwrap();
-        let (dropped, other) = (create("dropped"), create("other"));
+        let dropped = create("dropped");
+        let other = create("other");
         dropped.insert(("a", doc! { "n": 1 })).unwrap();
         db.settle().unwrap();
         let shard = &db.database().shard;
@@ -110,7 +111,8 @@ fn frames(bytes: &[u8]) -> Vec<Vec<u8>> {
         let mut start = number(block + 8);
         for entry in 0..number(block + 16) + number(block + 20) {
             let entry = block + 160 + 17 * entry;
-            let (end, raw_bytes) = (number(entry + 4), number(entry + 8));
+            let end = number(entry + 4);
+            let raw_bytes = number(entry + 8);
             let codec = Compression::from_number(bytes[entry + 16]).unwrap();
             let stored = &bytes[block + start..block + end];
             frames.push(codec.decompress(stored, raw_bytes, Path::new("frame"), 0).unwrap());
@@ -187,8 +189,8 @@ fn after_a_crash_at_any_step_the_collection_exists_or_no_file_has_its_documents(
     let db = open_small(&disk, 1);
     fill(&db);
     let images = Arc::new(Mutex::new(Vec::new()));
-    let (taken, modes) =
-        (images.clone(), [CrashMode::M0, CrashMode::M1, CrashMode::M2, CrashMode::M3]);
+    let taken = images.clone();
+    let modes = [CrashMode::M0, CrashMode::M1, CrashMode::M2, CrashMode::M3];
     disk.observe(Some(Arc::new(move |disk, _| {
         let mut taken = taken.lock();
         let number = taken.len();

@@ -124,7 +124,8 @@ impl View {
             None if is_raised => Subject::of_filter(filter),
             None => Vec::new(),
         };
-        let (mut entries, mut uncounted) = (Vec::new(), None);
+        let mut entries = Vec::new();
+        let mut uncounted = None;
         for (at, subject) in of_filter.iter().chain(subjects).enumerate() {
             if subject.is_absent {
                 entries.extend(view.misspelt(subject, filter, reads_max)?);
@@ -143,7 +144,8 @@ impl View {
     /// The entry for a field that no record has, if a record that the query has examined has nearly its name, or if it is the
     /// name of a record's own property.
     fn misspelt(&self, of: &Subject, filter: &Filter, reads_max: u64) -> Result<Option<Warning>> {
-        let (view, name) = (self.clone().with_all_revisions(true), of.path.as_str());
+        let view = self.clone().with_all_revisions(true);
+        let name = of.path.as_str();
         let (mut plan, index) = view.plan_unfit(filter)?;
         plan.residual = Filter::all();
         if let Access::Ledger { range, reverse } = &mut plan.access {
@@ -196,7 +198,8 @@ impl View {
             let from = Object::from_iter([("$gte", Value::try_from(self.end_seq - reads_max)?)]);
             let newest = Filter::parse(&Object::from_iter([("$seq", from)]))?;
             let filter = newest.and(subject.filter.clone());
-            (plan, index) = (query::plan_count(&filter, &[], &self.figures()), None);
+            plan = query::plan_count(&filter, &[], &self.figures());
+            index = None;
         }
         let matches = |values| Matches::new(self, &plan, index.clone(), None, None, values);
         let count = matches(Some(&[]))?.count()?;

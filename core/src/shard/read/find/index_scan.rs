@@ -30,7 +30,8 @@ struct Seen {
 impl Seen {
     /// Adds `seq`. Returns false if it was there.
     fn insert(&mut self, seq: u64) -> bool {
-        let (group, bit) = (self.groups.entry(seq / 64).or_default(), 1 << (seq % 64));
+        let group = self.groups.entry(seq / 64).or_default();
+        let bit = 1 << (seq % 64);
         let is_new = *group & bit == 0;
         *group |= bit;
         self.count += usize::from(is_new);

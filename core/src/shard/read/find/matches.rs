@@ -442,7 +442,9 @@ impl Matches {
 
     /// Resolves the next batch of index entries. Returns false if there were none.
     fn fill(&mut self) -> Result<bool> {
-        let (view, wanted, reads) = (&self.view, &self.wanted, &mut self.reads);
+        let view = &self.view;
+        let wanted = &self.wanted;
+        let reads = &mut self.reads;
         let mut seqs = Vec::with_capacity(self.batch);
         let mut any = false;
         while seqs.len() < self.batch {

@@ -102,12 +102,15 @@ impl Tables {
     fn list_of_prefix(&mut self, prefix: &[u8]) -> Result<List> {
         // No key contains the byte 255 after its first byte.
         let end = [prefix, &[u8::MAX]].concat();
-        let (set, end_seq) = (self.set.clone(), self.seqs.end);
+        let set = self.set.clone();
+        let end_seq = self.seqs.end;
         let scan_from =
             |lower: Bound<&[u8]>| set.scan(lower, Bound::Excluded(&end), end_seq, false);
         let mut scan = scan_from(Bound::Included(prefix));
-        let (mut lists, mut groups) = (Vec::new(), BTreeMap::<u64, u64>::new());
-        let (mut key, mut repeats) = (Vec::new(), 0);
+        let mut lists = Vec::new();
+        let mut groups = BTreeMap::<u64, u64>::new();
+        let mut key = Vec::new();
+        let mut repeats = 0;
         while let Some(entry) = scan.next().transpose()? {
             supervision::check()?;
             repeats = if entry.key == key { repeats + 1 } else { 0 };
@@ -162,7 +165,9 @@ impl List {
             List::All { lists, passed } => {
                 let Some(start) = passed.take() else { return Ok(None) };
                 // Each list skips to the candidate of the one before it, until all have the same.
-                let (mut candidate, mut agreed, mut at) = (from.max(start), 0, 0);
+                let mut candidate = from.max(start);
+                let mut agreed = 0;
+                let mut at = 0;
                 while agreed < lists.len() {
                     let Some(found) = lists[at].seek(candidate, tables)? else { return Ok(None) };
                     agreed = if found == candidate { agreed + 1 } else { 1 };
@@ -198,7 +203,8 @@ impl KeyList {
             self.current = None;
             return Ok(None);
         }
-        let (rank, end_seq) = (tables.seq_at(from), tables.seqs.end);
+        let rank = tables.seq_at(from);
+        let end_seq = tables.seqs.end;
         let scan = tables.set.scan_ranks(&self.key, rank, end_seq, !tables.newest_first);
         self.current = step(self.scan.insert(scan), tables)?;
         Ok(self.current)

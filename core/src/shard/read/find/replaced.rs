@@ -31,7 +31,8 @@ impl Replaced {
         let mut replaced = Replaced { seqs, bits: Vec::new(), _memory: memory, scanned: 0 };
         for first_seq in stripes {
             supervision::check_now()?;
-            let (mut next_seq, end_seq) = (first_seq, view.end_seq.min(first_seq + rows));
+            let mut next_seq = first_seq;
+            let end_seq = view.end_seq.min(first_seq + rows);
             if let Some(file) = files.get(&(field_id(REPLACES), first_seq))
                 && let Some(column) = view.collection.column(file)?
             {

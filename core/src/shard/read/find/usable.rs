@@ -64,7 +64,8 @@ impl Usable {
     fn time_ns(&self, filter: &Filter, seqs: &Range<u64>) -> u64 {
         let stripes = (seqs.start / self.rows * self.rows..seqs.end).step_by(self.rows as usize);
         let time_ns = |first_seq: u64| {
-            let (from, end) = (seqs.start.max(first_seq), seqs.end.min(first_seq + self.rows));
+            let from = seqs.start.max(first_seq);
+            let end = seqs.end.min(first_seq + self.rows);
             let files = self.of_stripe(first_seq);
             let is_whole =
                 files.len() == self.fields.len() && !files.iter().any(|(_, it)| it.has_others());

@@ -66,7 +66,8 @@ fn check_other(db: &Db, clock: &SimClock, number: u64) {
 
 #[test]
 fn a_flipped_bit_in_any_file_of_a_collection_is_reported_and_leaves_the_others_in_use() {
-    let (disk, clock) = (SimDisk::new(), SimClock::new(0));
+    let disk = SimDisk::new();
+    let clock = SimClock::new(0);
     let dir = fill(&disk, &clock);
     let files: Vec<PathBuf> =
         disk.files().into_iter().filter(|file| file.starts_with(&dir)).collect();
@@ -125,7 +126,8 @@ fn a_flipped_bit_in_any_file_of_a_collection_is_reported_and_leaves_the_others_i
 
 #[test]
 fn damaged_statistics_do_not_prevent_the_opening() {
-    let (disk, clock) = (SimDisk::new(), SimClock::new(0));
+    let disk = SimDisk::new();
+    let clock = SimClock::new(0);
     fill(&disk, &clock);
     disk.flip("/db/shard/0/statistics", 80, 1);
     let db = open(&disk, &clock, 2);
@@ -196,7 +198,8 @@ fn destroy(disk: &SimDisk, file: &Path, offset: u64) {
 
 #[test]
 fn a_repair_keeps_the_readable_records_and_names_the_others() {
-    let (disk, clock) = (SimDisk::new(), SimClock::new(0));
+    let disk = SimDisk::new();
+    let clock = SimClock::new(0);
     let dir = fill(&disk, &clock);
     let ledger = dir.join("blockchain_000001.dat");
     destroy(&disk, &ledger, disk.read_file(&ledger).len() as u64 / 2);
@@ -236,7 +239,8 @@ fn a_repair_keeps_the_readable_records_and_names_the_others() {
 
 #[test]
 fn rebuilt_tables_keep_the_entries_of_records_between_the_last_flush_and_a_new_index() {
-    let (disk, clock) = (SimDisk::new(), SimClock::new(0));
+    let disk = SimDisk::new();
+    let clock = SimClock::new(0);
     fill(&disk, &clock);
     let db = open(&disk, &clock, 2);
     let records = db.collection("damaged");

@@ -69,7 +69,8 @@ fn an_interrupted_repair_is_completed_by_the_next_opening() {
     for memory_bytes in [256 << 10, 4 << 20] {
         // A repair removes the manifest first. It stores a new one when all tables are written.
         let db = Db::open(&path).unwrap();
-        let (vfs, folder) = (db.database().shard.env.host.vfs.clone(), collection(&db).dir.clone());
+        let vfs = db.database().shard.env.host.vfs.clone();
+        let folder = collection(&db).dir.clone();
         db.close().unwrap();
         vfs.unlink(&folder.join("MANIFEST")).unwrap();
 
@@ -84,11 +85,13 @@ fn a_repair_keeps_the_keys_and_index_entries_of_damaged_documents() {
     let path = dir.path().join("data");
     fill(&path);
     let db = Db::open(&path).unwrap();
-    let (vfs, folder) = (db.database().shard.env.host.vfs.clone(), collection(&db).dir.clone());
+    let vfs = db.database().shard.env.host.vfs.clone();
+    let folder = collection(&db).dir.clone();
     db.close().unwrap();
     // The ledger ends with documents.
     let ledger = vfs.open(&folder.join("blockchain_000001.dat"), Access::ReadWrite).unwrap();
-    let (end, mut bytes) = (ledger.size().unwrap() - 9, [0; 9]);
+    let end = ledger.size().unwrap() - 9;
+    let mut bytes = [0; 9];
     ledger.read_exact_at(&mut bytes, end).unwrap();
     ledger.write_all_at(&bytes.map(|byte| !byte), end).unwrap();
 

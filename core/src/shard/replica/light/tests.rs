@@ -50,7 +50,8 @@ fn leader_and_light() -> (Db, Db) {
     let db = open(&disk, 1);
     db.create_collection("old", Default::default()).unwrap().insert(doc! {}).unwrap();
     db.close().unwrap();
-    let (copy, dir) = (disk.process_crash_image(), Path::new(DIR));
+    let copy = disk.process_crash_image();
+    let dir = Path::new(DIR);
     let (id, restart) = RestartPoint::load(&copy, dir, 0).unwrap().unwrap();
     restart.reduced(id).store(&copy, dir, id, 0).unwrap();
     (open(&disk, 2), open(&copy, 3))
@@ -78,7 +79,8 @@ fn work(db: &Db) {
 #[test]
 fn a_light_replica_has_the_system_collection_of_its_leader_and_no_document() {
     let (leader, light) = leader_and_light();
-    let (group, follower) = (join(&leader), join(&light).shard.clone());
+    let group = join(&leader);
+    let follower = join(&light).shard.clone();
     group.shard.open_epoch().unwrap();
     work(&leader);
 

@@ -32,8 +32,13 @@ fn contend(threads: u64, clients: u64, stack_bytes: usize) {
     let start = Instant::now();
     std::thread::scope(|scope| {
         for thread in 0..threads {
-            let (manager, inside, barrier) = (&manager, &inside, &barrier);
-            let (done, again, often, again_max) = (&done, &again, &often, &again_max);
+            let manager = &manager;
+            let inside = &inside;
+            let barrier = &barrier;
+            let done = &done;
+            let again = &again;
+            let often = &often;
+            let again_max = &again_max;
             let client = move || {
                 let mut dice = Dice::new(thread);
                 barrier.wait();

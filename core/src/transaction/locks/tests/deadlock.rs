@@ -119,7 +119,8 @@ fn rings_of_two_to_ten_are_resolved_within_100_ms() {
 fn of_two_readers_that_both_upgrade_the_younger_is_aborted() {
     let manager = manager();
     std::thread::scope(|scope| {
-        let (older, younger) = (holding(&manager, 7, Shared), holding(&manager, 7, Shared));
+        let older = holding(&manager, 7, Shared);
+        let younger = holding(&manager, 7, Shared);
         let first = Taking::start(scope, &manager, younger, taking(7, Exclusive), 1);
         let second = Taking::start(scope, &manager, older, taking(7, Exclusive), 1);
         let (younger, error) = first.refused();
@@ -209,7 +210,8 @@ fn a_batch_and_an_interactive_transaction_may_meet_in_a_cycle() {
 fn a_victim_can_continue_and_is_chosen_again_in_the_next_cycle() {
     let manager = manager();
     std::thread::scope(|scope| {
-        let (one, mut two) = (holding(&manager, 1, Exclusive), holding(&manager, 2, Exclusive));
+        let one = holding(&manager, 1, Exclusive);
+        let mut two = holding(&manager, 2, Exclusive);
         let one = Taking::start(scope, &manager, one, taking(2, Exclusive), 1);
         for _ in 0..3 {
             let error = two.lock(1, Exclusive, SOME_DAY).expect_err("a cycle each time");
@@ -225,7 +227,8 @@ fn a_victim_can_continue_and_is_chosen_again_in_the_next_cycle() {
 fn a_wait_that_timed_out_leaves_no_edge_behind() {
     let (manager, clock) = with_stopped_clock();
     std::thread::scope(|scope| {
-        let (one, two) = (holding(&manager, 1, Exclusive), holding(&manager, 2, Exclusive));
+        let one = holding(&manager, 1, Exclusive);
+        let two = holding(&manager, 2, Exclusive);
         let soon = manager.deadline_in_ms(20);
         let impatient = move |owner: &mut Owner| owner.lock(2, Exclusive, soon);
         let one = Taking::start(scope, &manager, one, impatient, 1);
@@ -243,8 +246,10 @@ fn a_wait_that_timed_out_leaves_no_edge_behind() {
 #[test]
 fn a_function_that_waits_for_its_transaction_is_refused_while_the_transaction_waits_as_well() {
     let manager = manager();
-    let (own, other) = (holding(&manager, 1, Exclusive), holding(&manager, 2, Exclusive));
-    let (id, function) = (own.id(), manager.clone());
+    let own = holding(&manager, 1, Exclusive);
+    let other = holding(&manager, 2, Exclusive);
+    let id = own.id();
+    let function = manager.clone();
     std::thread::scope(|scope| {
         // An asynchronous function makes both calls at the same time.
         let inside = Taking::start(scope, &manager, own, taking(2, Exclusive), 1);
@@ -266,8 +271,10 @@ fn a_function_that_waits_for_its_transaction_is_refused_while_the_transaction_wa
 #[test]
 fn a_function_that_waits_behind_its_transaction_is_refused_when_the_transaction_gets_the_lock() {
     let manager = manager();
-    let (other, own) = (holding(&manager, 1, Exclusive), manager.begin());
-    let (id, function) = (own.id(), manager.clone());
+    let other = holding(&manager, 1, Exclusive);
+    let own = manager.begin();
+    let id = own.id();
+    let function = manager.clone();
     std::thread::scope(|scope| {
         // An asynchronous function requests the same lock inside and outside of its transaction.
         let inside = Taking::start(scope, &manager, own, taking(1, Exclusive), 1);

@@ -59,8 +59,8 @@ fn work(manager: &LockManager, owner: &mut Owner, dice: &mut Dice) -> Result<()>
                 }
             }
             _ => {
-                let (keys, document) =
-                    ([[dice.below(256) as u8], [dice.below(256) as u8]], doc! {});
+                let keys = [[dice.below(256) as u8], [dice.below(256) as u8]];
+                let document = doc! {};
                 let writes = || keys.iter().map(|key| (&key[..], &document));
                 while let Err(blocked) = owner.check_writes(COLLECTION, writes()) {
                     owner.wait_for(blocked, deadline)?;
@@ -104,10 +104,13 @@ fn end(manager: &LockManager, owner: Owner, dice: &mut Dice, tally: &Tally) {
 #[test]
 fn thousands_of_transactions_leave_no_lock_no_waiter_and_no_edge() {
     let transactions = u64::from(crate::cases::one_in(5, 100_000));
-    let (manager, tally, start) = (manager(), Tally::default(), Instant::now());
+    let manager = manager();
+    let tally = Tally::default();
+    let start = Instant::now();
     std::thread::scope(|scope| {
         for thread in 0..THREADS {
-            let (manager, tally) = (&manager, &tally);
+            let manager = &manager;
+            let tally = &tally;
             scope.spawn(move || {
                 let mut dice = Dice::new(thread);
                 for _ in 0..transactions / THREADS {

@@ -66,7 +66,8 @@ fn the_only_reader_upgrades_at_once_even_if_others_wait() {
 fn an_upgrade_waits_for_other_readers_and_precedes_all_waiters() {
     let manager = manager();
     std::thread::scope(|scope| {
-        let (one, two) = (holding(&manager, 7, Shared), holding(&manager, 7, Shared));
+        let one = holding(&manager, 7, Shared);
+        let two = holding(&manager, 7, Shared);
         let writer = Taking::start(scope, &manager, manager.begin(), taking(7, Exclusive), 1);
         let upgrade = Taking::start(scope, &manager, one, taking(7, Exclusive), 2);
         drop(two);
@@ -197,7 +198,8 @@ fn overlapping_batches_exclude_each_other_and_never_deadlock() {
     let name = |index: u64| lock_of(CollectionId([7; 16]), &index.to_le_bytes());
     std::thread::scope(|scope| {
         for thread in 0..4u64 {
-            let (manager, inside) = (&manager, &inside);
+            let manager = &manager;
+            let inside = &inside;
             scope.spawn(move || {
                 for round in 0..2000u64 {
                     let mine = [(thread + round) % 8, (thread * 3 + round * 5) % 8, round % 8];

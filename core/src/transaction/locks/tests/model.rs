@@ -119,7 +119,8 @@ impl Plain {
     }
 
     fn is_in_a_cycle(&self, start: OwnerId) -> bool {
-        let (mut seen, mut open) = (BTreeSet::new(), vec![start]);
+        let mut seen = BTreeSet::new();
+        let mut open = vec![start];
         while let Some(owner) = open.pop() {
             for next in self.edges(owner) {
                 if next == start {
@@ -366,7 +367,10 @@ const LOCKS: u64 = 8;
 
 #[test]
 fn every_state_of_long_random_histories_agrees_with_a_plain_model() {
-    let (mut histories, mut victims, mut timeouts, mut gone_ahead) = (0, 0, 0, 0);
+    let mut histories = 0;
+    let mut victims = 0;
+    let mut timeouts = 0;
+    let mut gone_ahead = 0;
     for seed in sample(4, 0..100) {
         histories += 1;
         let mut dice = Dice::new(seed);

@@ -48,7 +48,8 @@ fn scanning(from: &'static str, to: &'static str) -> impl FnOnce(&mut Owner) -> 
 #[test]
 fn a_write_is_blocked_by_predicates_of_others_over_it_and_by_nothing_else() {
     let manager = manager();
-    let (reader, writer) = (scanned(&manager, "b", "d"), manager.begin());
+    let reader = scanned(&manager, "b", "d");
+    let writer = manager.begin();
     let also = scanned(&manager, "a", "c");
     let blocked = check(&writer, EVENTS, &["x", "c"]).expect_err("covered");
     assert_eq!(blocked.owners(), [reader.id()]);
@@ -71,7 +72,8 @@ fn a_predicate_may_ask_for_the_document() {
     let filter = move |_: &[u8], document: &Document| *document == wanted;
     reader.add_predicate(EVENTS, Arc::new(filter)).expect("no waiting writes");
     let writer = manager.begin();
-    let (other, same) = (doc! { "user": "u2" }, doc! { "user": "u1" });
+    let other = doc! { "user": "u2" };
+    let same = doc! { "user": "u1" };
     assert!(writer.check_writes(EVENTS, [(&b"k"[..], &other)]).is_ok());
     assert!(writer.check_writes(EVENTS, [(&b"k"[..], &same)]).is_err());
 }
@@ -80,7 +82,8 @@ fn a_predicate_may_ask_for_the_document() {
 fn a_blocked_writer_continues_when_the_last_reader_has_ended() {
     let manager = manager();
     std::thread::scope(|scope| {
-        let (one, two) = (scanned(&manager, "a", "c"), scanned(&manager, "b", "d"));
+        let one = scanned(&manager, "a", "c");
+        let two = scanned(&manager, "b", "d");
         let writer = Taking::start(scope, &manager, manager.begin(), writing("b"), 1);
         drop(one);
         until_waiting(&manager, 1);
@@ -181,7 +184,8 @@ fn an_optional_wait_is_cancelled_when_another_owner_closes_the_cycle_later() {
 fn two_that_scan_and_write_into_each_others_range_are_a_cycle() {
     let manager = manager();
     std::thread::scope(|scope| {
-        let (older, younger) = (scanned(&manager, "a", "c"), scanned(&manager, "a", "c"));
+        let older = scanned(&manager, "a", "c");
+        let younger = scanned(&manager, "a", "c");
         let older = Taking::start(scope, &manager, older, writing("b"), 1);
         let younger = Taking::start(scope, &manager, younger, writing("b"), 1);
         let (younger, error) = younger.refused();

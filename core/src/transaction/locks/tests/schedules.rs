@@ -70,7 +70,8 @@ impl Room {
 #[test]
 fn readers_writers_and_upgrades_exclude_each_other_in_every_schedule() {
     explore(2000, || {
-        let (manager, room) = (manager(), Room::default());
+        let manager = manager();
+        let room = Room::default();
         let visit = |mode: Mode, then: Option<Mode>| {
             let room = room.clone();
             let work = move |manager: LockManager| {
@@ -130,7 +131,8 @@ fn a_cycle_closes_at_most_once_and_aborts_its_youngest_member_in_every_schedule(
 #[test]
 fn deadlines_timeouts_and_grants_may_race_in_every_schedule() {
     explore(1500, || {
-        let (manager, room) = (manager(), Room::default());
+        let manager = manager();
+        let room = Room::default();
         let threads = (0..4u64).map(|number| {
             let room = room.clone();
             let work = move |manager: LockManager| {
@@ -210,10 +212,11 @@ fn checked<'a>(
 fn a_scanned_range_stays_unchanged_until_its_reader_ends_in_every_schedule() {
     explore(2000, || {
         let manager = manager();
-        let (gate, records) =
-            (Arc::new(shuttle::sync::RwLock::new(())), Arc::new(AtomicU64::new(0)));
+        let gate = Arc::new(shuttle::sync::RwLock::new(()));
+        let records = Arc::new(AtomicU64::new(0));
         let threads = (0..5u64).map(|number| {
-            let (gate, records) = (gate.clone(), records.clone());
+            let gate = gate.clone();
+            let records = records.clone();
             let work = move |manager: LockManager| -> Result<()> {
                 let mut owner = manager.begin();
                 let look = || records.load(Ordering::SeqCst);
@@ -223,7 +226,8 @@ fn a_scanned_range_stays_unchanged_until_its_reader_ends_in_every_schedule() {
                 match number {
                     0 | 1 => {
                         // Scan twice.
-                        let (mut first, mut second) = (0, 0);
+                        let mut first = 0;
+                        let mut second = 0;
                         scan(&mut owner, &gate, || first = look())?;
                         thread::yield_now();
                         scan(&mut owner, &gate, || second = look())?;
@@ -269,7 +273,8 @@ fn a_scanned_range_stays_unchanged_until_its_reader_ends_in_every_schedule() {
 #[test]
 fn a_transaction_that_retries_with_its_original_age_succeeds_in_every_schedule() {
     explore(1000, || {
-        let (manager, room) = (manager(), Room::default());
+        let manager = manager();
+        let room = Room::default();
         let threads = [[0, 1], [1, 0], [1, 2], [2, 0]].map(|locks| {
             let room = room.clone();
             let work = move |manager: LockManager| {

@@ -77,7 +77,8 @@ fn uncontended_locks() {
             }
         });
     }
-    let (owner, document) = (manager.begin(), doc! {});
+    let owner = manager.begin();
+    let document = doc! {};
     measure("check of a write without predicates", 1, || {
         let writes = [(&b"k"[..], &document)];
         black_box(owner.check_writes(CollectionId([7; 16]), writes)).expect("none");

@@ -94,7 +94,8 @@ impl Running<'_> {
     /// Copies collections. The error names all reserved ones that fail, because only the copy follows them. So after a
     /// restore, one round shows all logs that the auditor has to accept.
     fn copy_each(&mut self, infos: &[CollectionInfo]) -> Result<()> {
-        let (mut of_reserved, mut of_others) = (None::<Error>, None);
+        let mut of_reserved = None::<Error>;
+        let mut of_others = None;
         for info in infos {
             self.listed.insert(info.name.clone(), id_of(info)?);
             let Err(error) = self.copy_log(&info.name) else { continue };
@@ -112,7 +113,8 @@ impl Running<'_> {
         let Some(copy) = &self.copy else { return Ok(()) };
         let id = id_of(info)?;
         let mut report = |findings: Vec<Finding>| {
-            let (log, now_us) = (copy.log(id), self.task.options.clock.wall_us());
+            let log = copy.log(id);
+            let now_us = self.task.options.clock.wall_us();
             let findings = findings.into_iter().map(|it| judge_time(it, &log, now_us));
             let findings = findings.collect::<Result<_>>()?;
             self.report(Found::Audited { collection: info.name.clone(), findings })
@@ -127,7 +129,8 @@ impl Running<'_> {
     fn finish_copy(&mut self) -> Result<Option<BackupReport>> {
         for _ in 0..COPY_PASSES_MAX {
             let Some(copy) = &self.copy else { return Ok(None) };
-            let (mut missing, mut reserved) = (Vec::new(), self.db.collections("_")?);
+            let mut missing = Vec::new();
+            let mut reserved = self.db.collections("_")?;
             for info in self.db.collections("")? {
                 if !copy.is_whole(id_of(&info)?) {
                     missing.push(info);

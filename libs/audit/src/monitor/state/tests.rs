@@ -103,7 +103,8 @@ fn a_contradiction_is_an_alarm_before_the_round_ends_and_only_once() {
 #[test]
 fn a_verified_later_log_takes_the_place_of_the_earlier_one() {
     let mut case = Case::new();
-    let (later, mut round) = (format!("{ORIGIN}~2"), Round::default());
+    let later = format!("{ORIGIN}~2");
+    let mut round = Round::default();
     case.state.note_verified(&later, "orders", 1);
     round.note_verified(later.clone(), "orders".to_owned());
     assert!(case.end(round, Ok(()), 10).is_empty() && case.state.failures.is_empty());

@@ -148,7 +148,8 @@ fn a_second_process_cannot_use_the_folder() {
 
 #[test]
 fn a_new_witness_gets_one_key_also_if_two_processes_ask_for_it() {
-    let (disk, dir) = (SimDisk::new(), Path::new("/witness"));
+    let disk = SimDisk::new();
+    let dir = Path::new("/witness");
     let host = Host::simulated(Arc::new(disk), SimClock::new(START_US), 7);
     let keys = || verifier_keys(&host, dir, Some("witness.example"));
     let other = lock(&*host.vfs, dir).unwrap();

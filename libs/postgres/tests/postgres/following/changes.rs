@@ -114,7 +114,8 @@ fn large_values_keys_and_types_are_the_same_from_snapshot_and_stream() {
         (pair.db.collection("names").count().unwrap(), pair.revisions("names").len()),
         (5, 10)
     );
-    let (mut copied, streamed) = (pair.row("kinds", "1"), pair.row("kinds", "2"));
+    let mut copied = pair.row("kinds", "1");
+    let streamed = pair.row("kinds", "2");
     copied["id"] = json!(2);
     assert_eq!(copied, streamed);
     assert_eq!(

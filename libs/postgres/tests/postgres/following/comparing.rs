@@ -52,7 +52,8 @@ fn relay(port: u16, gate: Arc<RwLock<()>>) -> Address {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("postgres://postgres@{}/postgres", listener.local_addr().unwrap());
     let pass = move |mut from: TcpStream, mut to: TcpStream| {
-        let (gate, mut bytes) = (gate.clone(), [0; 4096]);
+        let gate = gate.clone();
+        let mut bytes = [0; 4096];
         to.set_nodelay(true).unwrap();
         thread::spawn(move || {
             while let Ok(count @ 1..) = from.read(&mut bytes)

@@ -64,7 +64,8 @@ fn rows_that_change_during_a_copy_end_as_the_table_has_them() {
         scope.spawn(|| {
             let mut session = pair.session();
             for n in (1..5000).take_while(|_| !has_ended.load(Ordering::Relaxed)) {
-                let (id, large) = (n * 2741 % 6000, n * 7 % 200 * 30);
+                let id = n * 2741 % 6000;
+                let large = n * 7 % 200 * 30;
                 let moving = if n % 20 == 0 && n < 400 { "-id" } else { "id" };
                 let statements = format!(
                     "UPDATE public.t SET n = {n}, id = {moving} WHERE id = {large}; DELETE FROM public.t WHERE id = {id} AND body IS NULL"

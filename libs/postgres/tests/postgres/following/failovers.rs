@@ -16,7 +16,8 @@ const SYNC_VERSION: u32 = 170_000;
 impl Pair {
     /// Settings with the addresses of both servers, the standby's first.
     pub fn listing(&self, standby: &Server, tables: &str) -> Settings {
-        let (first, second) = (standby.port(), self.postgres.port());
+        let first = standby.port();
+        let second = self.postgres.port();
         let url = format!("postgres://postgres@127.0.0.1:{first},127.0.0.1:{second}/postgres");
         Settings { address: Address::parse(&url).unwrap(), ..self.settings(tables) }
     }

@@ -64,8 +64,8 @@ fn a_slot_that_does_not_continue_the_history_is_a_gap() {
     assert_gap(&pair, "invalidated");
 
     // A restored BlockDB continues as long as the slot has not passed it.
-    let (backup, restored) =
-        (pair.folder.path().join("backup"), pair.folder.path().join("restored"));
+    let backup = pair.folder.path().join("backup");
+    let restored = pair.folder.path().join("restored");
     pair.db.backup(&backup).unwrap();
     let mut running = pair.follow("t");
     pair.change(&mut running, "UPDATE t SET v = 3");
@@ -198,7 +198,8 @@ fn a_server_that_was_reset_to_a_copy_of_its_disk_is_a_gap() {
     let mut pair = Pair::with(SCHEMA);
     drop(pair.follow("t"));
     pair.postgres.stop();
-    let (data, copy) = (pair.postgres.data(), pair.postgres.folder().join("copy"));
+    let data = pair.postgres.data();
+    let copy = pair.postgres.folder().join("copy");
     let status = std::process::Command::new("cp").arg("-Rp").args([&data, &copy]).status();
     assert!(status.unwrap().success());
     pair.postgres.restart();

@@ -42,7 +42,8 @@ struct Pair {
 
 impl Pair {
     fn with(schema: &str) -> Pair {
-        let (postgres, folder) = (Server::start(), tempfile::tempdir().unwrap());
+        let postgres = Server::start();
+        let folder = tempfile::tempdir().unwrap();
         postgres.psql(schema);
         Pair { postgres, db: Db::open(folder.path().join("db")).unwrap(), folder }
     }
@@ -66,7 +67,8 @@ impl Pair {
 
     fn start(&self, settings: Settings) -> Running {
         let notes = Arc::new(Mutex::new(String::new()));
-        let (noted, db) = (notes.clone(), self.db.clone());
+        let noted = notes.clone();
+        let db = self.db.clone();
         let progress = Progress::new(move |_, note| *noted.lock().unwrap() += &format!("{note}\n"));
         let shared = Arc::new((progress, AtomicBool::new(false)));
         let own = shared.clone();

@@ -15,7 +15,8 @@ fn only_the_follower_writes_and_no_index_stops_it() {
         "CREATE TABLE t (id int PRIMARY KEY, v text); INSERT INTO t VALUES (1, 'a'), (2, 'b')",
     );
     let mut running = pair.follow("t");
-    let (t, journal) = (pair.db.collection("t"), pair.db.collection(JOURNAL));
+    let t = pair.db.collection("t");
+    let journal = pair.db.collection(JOURNAL);
     for collection in [&t, &journal] {
         assert_eq!(collection.put("1", doc! {}, None).unwrap_err().code(), Code::PermissionDenied);
         assert_eq!(collection.insert(("9", doc! {})).unwrap_err().code(), Code::PermissionDenied);

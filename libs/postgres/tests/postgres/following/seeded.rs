@@ -56,7 +56,8 @@ struct World {
 /// Writes until `has_ended`. No statement may fail.
 fn write(mut session: Connection, mut dice: Dice, numbers: &AtomicU64, has_ended: &AtomicBool) {
     while !has_ended.load(Ordering::Relaxed) {
-        let (table, id) = (["public.a", "public.b"][dice.below(2) as usize], dice.below(40));
+        let table = ["public.a", "public.b"][dice.below(2) as usize];
+        let id = dice.below(40);
         let n = numbers.fetch_add(1, Ordering::Relaxed);
         let statement = match dice.below(8) {
             0 => format!("DELETE FROM {table} WHERE id = {id}"),
@@ -78,7 +79,8 @@ fn write(mut session: Connection, mut dice: Dice, numbers: &AtomicU64, has_ended
 
 impl World {
     fn migration(&mut self) -> String {
-        let (table, name) = (["a", "b"][self.dice.below(2) as usize], self.dice.below(3));
+        let table = ["a", "b"][self.dice.below(2) as usize];
+        let name = self.dice.below(3);
         match self.dice.below(8) {
             0 => format!(
                 "ALTER TABLE {table} ADD IF NOT EXISTS x{name} int DEFAULT {}",
@@ -106,8 +108,10 @@ impl World {
     /// Runs migrations while the application writes.
     fn work(&mut self, count: usize) {
         let steps: Vec<_> = (0..count).map(|_| (self.migration(), self.dice.below(700))).collect();
-        let (has_ended, dice) = (&AtomicBool::new(false), Dice::new(self.dice.bits()));
-        let (session, numbers) = (self.pair.session(), &self.numbers);
+        let has_ended = &AtomicBool::new(false);
+        let dice = Dice::new(self.dice.bits());
+        let session = self.pair.session();
+        let numbers = &self.numbers;
         let first = numbers.load(Ordering::Relaxed);
         thread::scope(|scope| {
             scope.spawn(move || write(session, dice, numbers, has_ended));
@@ -181,7 +185,8 @@ impl World {
         let mut alone: BTreeMap<u64, Timestamp> = written
             .map(|(n, at)| (n.parse().unwrap(), Timestamp::from_micros(at.parse().unwrap())))
             .collect();
-        let (collection, mut stored) = (self.pair.db.collection(name), BTreeSet::new());
+        let collection = self.pair.db.collection(name);
+        let mut stored = BTreeSet::new();
         for record in collection.changes(size - 1, None).unwrap() {
             let record = record.unwrap();
             let revision = super::json(&record);
@@ -205,9 +210,10 @@ impl World {
 #[ignore = "needs PostgreSQL"]
 fn the_history_agrees_with_a_trigger_outside_of_recorded_gaps() {
     let number = |name, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
-    let (seed, seconds) = (number("BLOCKDB_SEED", 1), number("BLOCKDB_FOLLOW_SECONDS", 0));
-    let (pair, standby) =
-        (Pair::with(&format!("{SCHEMA}; INSERT INTO b VALUES (1000, 0)")), Server::start());
+    let seed = number("BLOCKDB_SEED", 1);
+    let seconds = number("BLOCKDB_FOLLOW_SECONDS", 0);
+    let pair = Pair::with(&format!("{SCHEMA}; INSERT INTO b VALUES (1000, 0)"));
+    let standby = Server::start();
     let mut world = World {
         pair,
         standby,
@@ -228,7 +234,8 @@ fn the_history_agrees_with_a_trigger_outside_of_recorded_gaps() {
         let gaps = |pair: &Pair| {
             pair.gaps().iter().filter(|table| ["a", "b"].contains(&table.as_str())).count()
         };
-        let (first, gaps_before) = (world.numbers.load(Ordering::Relaxed), gaps(&world.pair));
+        let first = world.numbers.load(Ordering::Relaxed);
+        let gaps_before = gaps(&world.pair);
         world.erase();
         let sizes = ["a", "b"].map(|name| world.pair.db.collection(name).describe().unwrap().size);
         running = world.disturb(trouble, running);

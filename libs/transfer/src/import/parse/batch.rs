@@ -120,7 +120,8 @@ impl Batch {
                 head.clone_into(&mut last.head);
             }
             _ => {
-                let (content, head) = (content.to_owned(), head.to_vec());
+                let content = content.to_owned();
+                let head = head.to_vec();
                 self.reached.push(Reached { file, content, position, head });
             }
         }
@@ -142,6 +143,7 @@ impl Batch {
         self.items.truncate(mark.items);
         self.rejected.truncate(mark.rejected);
         self.reached.truncate(mark.reached);
-        (self.rounded, self.bytes) = (mark.rounded, mark.bytes);
+        self.rounded = mark.rounded;
+        self.bytes = mark.bytes;
     }
 }

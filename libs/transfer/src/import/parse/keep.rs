@@ -90,7 +90,8 @@ fn object(raw: &str, depth: usize, is_valid: &dyn Fn(&str) -> bool) -> Option<St
 /// Doubles the backslash of each surrogate that is not in a pair.
 fn without_half_pairs(text: &str) -> String {
     let unit = |text: &str| u16::from_str_radix(text.strip_prefix("\\u")?.get(..4)?, 16).ok();
-    let (mut out, mut rest) = (String::with_capacity(text.len()), text);
+    let mut out = String::with_capacity(text.len());
+    let mut rest = text;
     while let Some(at) = rest.find('\\') {
         out.push_str(&rest[..at]);
         rest = &rest[at..];

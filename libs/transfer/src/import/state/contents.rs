@@ -115,7 +115,9 @@ impl Contents {
     /// documents are stored.
     pub fn advance(&mut self, place: usize, position: Position, head: Vec<u64>, path: &str) {
         let content = &mut self.all[place];
-        (content.stored, content.sent, content.head) = (position, position, head);
+        content.stored = position;
+        content.sent = position;
+        content.head = head;
         content.paths.push(path.to_owned());
         self.index(place);
     }

@@ -42,7 +42,8 @@ impl Interrupted {
             return Ok(false);
         }
         if !self.keys.contains_key(key) {
-            let (mut newest, mut later) = (None, VecDeque::new());
+            let mut newest = None;
+            let mut later = VecDeque::new();
             for record in collection.history(key)? {
                 match record.seq < after_seq {
                     true => newest = Some(record.document),

@@ -172,7 +172,8 @@ impl State {
             }
         }
         if let Some(target) = state.target.as_ref().filter(|target| target.version > VERSION) {
-            let (path, version) = (path.display(), target.version);
+            let path = path.display();
+            let version = target.version;
             let detail = format!("{path} has version {version}, which needs a newer BlockDB");
             return Err(Error::new(Code::Unsupported, detail));
         }
@@ -272,7 +273,8 @@ impl State {
         if log == target.log {
             return Ok(());
         }
-        let (path, name) = (self.path.display(), collection.name());
+        let path = self.path.display();
+        let name = collection.name();
         Err(Error::new(
             Code::PreconditionFailed,
             format!(

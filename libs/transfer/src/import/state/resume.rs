@@ -41,7 +41,8 @@ pub fn resume(
     contents: &mut Contents,
 ) -> Result<Resumed> {
     let source = inputs.source(file).clone();
-    let (name, shown) = (source.name.as_str(), source.path.display());
+    let name = source.name.as_str();
+    let shown = source.path.display();
     let mut pass = Pass::new(inputs.open(file)?, parse)?;
     let mut search = contents.search();
     let mut next = None;

@@ -147,7 +147,8 @@ impl Documents {
     }
 
     fn no_list(&self, path: &[String]) -> Error {
-        let (line, path) = (self.line, path.join("."));
+        let line = self.line;
+        let path = path.join(".");
         Error::invalid(format!("the object in line {line} has no array {path:?}"))
     }
 

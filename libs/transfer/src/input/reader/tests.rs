@@ -187,7 +187,8 @@ fn memory_does_not_grow_with_the_input_in_any_layout() {
         let raw = Box::new(Cursor::new(text.into_bytes()));
         let mut documents = Documents::new(raw, Path::new("test"), None).unwrap();
         documents.text_bytes_max = 10_000;
-        let (mut found, mut buffered) = (0, 0);
+        let mut found = 0;
+        let mut buffered = 0;
         while let Some((_, item)) = documents.next(&mut |text| value(text)).unwrap() {
             item.unwrap();
             found += 1;

@@ -218,7 +218,8 @@ fn detect(
         found = header::find_header(rest, dialect, line)?;
     }
     let Some(mut header) = found else { return Ok(None) };
-    let (heading, start) = (texts(&header.names), skipped + header.end);
+    let heading = texts(&header.names);
+    let start = skipped + header.end;
     if heading.len() == 1 && named.is_none() {
         check_single_column(rest, dialect, options)?;
     }
@@ -400,7 +401,9 @@ fn separator_line(line: &[u8]) -> Option<u8> {
 /// The last byte of a row: a carriage return if most rows end with one alone. Excel for old Macs writes such files, with
 /// newlines within quoted fields. An editor can add a newline at the end.
 fn line_end(text: &[u8], notation: Notation) -> u8 {
-    let (mut returns, mut newlines, mut is_quoted) = (0, 0, false);
+    let mut returns = 0;
+    let mut newlines = 0;
+    let mut is_quoted = false;
     // Carriage returns that a newline can still follow.
     let mut pending = 0;
     for (at, byte) in text.iter().enumerate().take(LINE_END_BYTES) {

@@ -338,16 +338,20 @@ pub fn amount(text: &str) -> Amount<'_> {
         return unchanged;
     }
     // The currency can be inside or outside of the sign.
-    let (mut rest, mut currency, mut sign) = (text, None, None);
+    let mut rest = text;
+    let mut currency = None;
+    let mut sign = None;
     while !(rest.starts_with(is_digit) && rest.ends_with(is_digit)) {
         if currency.is_none()
             && let Some((inner, found)) = without_currency(rest)
         {
-            (rest, currency) = (inner.trim(), Some(found));
+            rest = inner.trim();
+            currency = Some(found);
         } else if sign.is_none()
             && let Some((inner, found)) = without_sign(rest)
         {
-            (rest, sign) = (inner.trim(), Some(found));
+            rest = inner.trim();
+            sign = Some(found);
         } else if rest.starts_with(DIRECTION_MARKS) || rest.ends_with(DIRECTION_MARKS) {
             rest = rest.trim_matches(DIRECTION_MARKS).trim();
         } else {

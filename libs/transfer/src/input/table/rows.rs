@@ -360,7 +360,9 @@ impl Splitter {
 impl Dialect {
     /// Copies a row without the spaces after separators and the tabs after quotes. Quoted fields keep theirs.
     fn pack(self, row: &[u8], out: &mut Vec<u8>) {
-        let (mut is_start, mut is_quoted, mut is_within) = (true, false, false);
+        let mut is_start = true;
+        let mut is_quoted = false;
+        let mut is_within = false;
         for byte in row {
             let is_after_quote = !is_start && is_quoted && !is_within;
             if (is_start && *byte == b' ' && self.skips_space)
@@ -435,7 +437,8 @@ impl<'a> Sample<'a> {
 
     /// The complete rows. After a mistake in the quotes, the next line is taken for a row.
     pub fn rows(self, dialect: Dialect) -> impl Iterator<Item = Row<'a>> {
-        let (mut at, mut line) = (0, self.line);
+        let mut at = 0;
+        let mut line = self.line;
         std::iter::from_fn(move || {
             let rest = self.text.get(at..).filter(|rest| !rest.is_empty())?;
             let (length, next, mistake) = match dialect.extent(rest, self.has_ended) {

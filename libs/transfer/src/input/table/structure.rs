@@ -244,8 +244,10 @@ fn ends_with_separator(
     header: Option<u64>,
     heading: &[String],
 ) -> Result<bool> {
-    let (mut splitter, heading) = (Splitter::new(dialect), Heading::new(heading));
-    let (mut has_rows, mut may_have_comma) = (false, dialect.separator == b',');
+    let mut splitter = Splitter::new(dialect);
+    let heading = Heading::new(heading);
+    let mut has_rows = false;
+    let mut may_have_comma = dialect.separator == b',';
     let has_date = |fields: &Fields| fields.texts().iter().any(|it| begins_with_date(it));
     let mut is_dated = false;
     for row in sample.rows(dialect).filter(|row| row.mistake.is_none()) {

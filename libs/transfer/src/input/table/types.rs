@@ -262,8 +262,10 @@ mod tests {
     use super::*;
 
     fn written(kind: Type, is_declared: bool, value: &str) -> Option<String> {
-        let (name, places) = (Some("a".to_owned()), Places::Fixed(2));
-        let (decimal, is_lenient) = (Decimal::Point, is_declared);
+        let name = Some("a".to_owned());
+        let places = Places::Fixed(2);
+        let decimal = Decimal::Point;
+        let is_lenient = is_declared;
         let column = Column {
             name,
             kind,

@@ -55,7 +55,8 @@ pub fn each_part(
         take_all(rows, true);
         return;
     };
-    let (mut line, mut wanted) = (1, PART_BYTES);
+    let mut line = 1;
+    let mut wanted = PART_BYTES;
     while wanted <= DOCUMENT_TEXT_BYTES_MAX {
         let (text, is_last) = input.unread(wanted);
         let has_ended = is_last && (!options.may_grow || text.ends_with(b"\n"));

@@ -100,7 +100,8 @@ impl FieldPath {
     /// Cuts a list of paths at its commas, except at those after a backslash. Spaces around a path are removed, except
     /// for one after a backslash.
     pub fn split_list(list: &str) -> Vec<String> {
-        let (mut paths, mut path) = (Vec::new(), String::new());
+        let mut paths = Vec::new();
+        let mut path = String::new();
         for piece in list.split(',') {
             path.push_str(piece);
             if protects_next(&path) {
@@ -136,7 +137,8 @@ impl FieldPath {
     /// Like [`FieldPath::names`], but the dot of an abbreviation stays in its name: `No.`, `Amount excl. VAT`. That is a
     /// dot at an end of the path, before a space, or next to another dot.
     pub fn likely_names(&self) -> Vec<&str> {
-        let (mut names, mut route) = (Vec::new(), Some(self.exact_route()));
+        let mut names = Vec::new();
+        let mut route = Some(self.exact_route());
         let separates = |(name, rest): &(&str, Option<Route<'_>>)| {
             let begins_name = |next: char| next != '.' && !next.is_whitespace();
             let ends_name = !name.is_empty() && !name.ends_with('.');

@@ -61,7 +61,8 @@ impl Sum {
 
     fn of(amount: Amount) -> Sum {
         let size = amount.digits.unsigned_abs();
-        let (mut limbs, mut left) = ([size as u64, (size >> 64) as u64, 0, 0], amount.power.into());
+        let mut limbs = [size as u64, (size >> 64) as u64, 0, 0];
+        let mut left = amount.power.into();
         while left > 0 && size > 0 {
             let step = STEP.min(left);
             let mut carry = 0;
@@ -91,8 +92,8 @@ impl Sum {
 impl fmt::Display for Sum {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let is_negative = self.0[3] >> 63 == 1;
-        let (mut limbs, mut digits) =
-            (if is_negative { self.negated() } else { *self }.0, Vec::new());
+        let mut limbs = if is_negative { self.negated() } else { *self }.0;
+        let mut digits = Vec::new();
         while limbs != [0; 4] || digits.len() <= PLACES as usize {
             let mut rest = 0;
             for limb in limbs.iter_mut().rev() {

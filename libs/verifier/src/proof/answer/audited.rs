@@ -75,7 +75,8 @@ impl<'a> Auditor<'a> {
         let key = VerifierKey::parse(line)
             .map_err(|error| Error::invalid(format!("the auditor's key: {}", error.detail())))?;
         expect_kind(&key, KeyKind::Log)?;
-        let (audited, audits) = (claim.statement, self.audits.replace("\r\n", "\n"));
+        let audited = claim.statement;
+        let audits = self.audits.replace("\r\n", "\n");
         let texts = [None, Some(claim.map)].map(|map| format!("{}\n", Audited { map, ..audited }));
         let after = |text| audits.split(text).skip(1).map(move |rest| (text, rest));
         for (text, rest) in texts.iter().map(String::as_str).flat_map(after) {

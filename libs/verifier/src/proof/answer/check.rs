@@ -171,7 +171,8 @@ impl AnswerOptions<'_> {
 
     /// Refuses the answer to another question.
     pub fn compare(&self, checker: &Checker) -> Result<()> {
-        let (claim, StatedMap { definition, kinds, .. }) = (&checker.claim, &checker.map);
+        let claim = &checker.claim;
+        let StatedMap { definition, kinds, .. } = &checker.map;
         let Question { filter, form, as_of_seq } = &claim.question;
         // Filters such as `17` and `{"$eq": 17.0}` have the same window, and so the same result.
         let window = |filter: &Document| {
@@ -300,7 +301,8 @@ impl Checker {
         claim.check_facts()?;
         claim.note_named_types(&head.checkpoint)?;
         claim.require(head.question.as_of_seq.map_or(0, |seq| seq.saturating_add(1)))?;
-        let (collection, totals) = (leaf.collection, Totals::default());
+        let collection = leaf.collection;
+        let totals = Totals::default();
         Ok(Checker {
             claim,
             log,
@@ -329,7 +331,8 @@ impl Checker {
     }
 
     fn expect(&mut self, receipt: &Verdict) -> Result<()> {
-        let (leaf, definition) = (&receipt.leaf, &self.map.definition);
+        let leaf = &receipt.leaf;
+        let definition = &self.map.definition;
         let is_erasable = !definition.is_of_keys() || leaf.key.is_none();
         let why = if leaf.collection != self.collection {
             "it is of another collection"
@@ -371,7 +374,8 @@ impl Checker {
     }
 
     fn next_page(&mut self, page: &Page) -> Result<Vec<FoundRecord>> {
-        let (question, definition) = (&self.claim.question, &self.map.definition);
+        let question = &self.claim.question;
+        let definition = &self.map.definition;
         let (entries, totals) = check_runs(page, &self.map, question.form)?;
         let next = self.continues(page, &entries)?;
         let wanted = results(question, definition, &entries)?;
@@ -385,13 +389,15 @@ impl Checker {
             self.ended_by = self.ended_by.or(ending.map(|it| it.by));
         }
         self.claim.note_types(&self.map, page);
-        (self.rest.start, self.totals) = (next, totals);
+        self.rest.start = next;
+        self.totals = totals;
         Ok(records)
     }
 
     /// Checks that a page begins where the last one has ended. Returns where the next one must begin.
     fn continues(&self, page: &Page, entries: &[Entry<'_>]) -> Result<Bound> {
-        let (Page { from, to, .. }, Range { start, end }) = (page, &self.rest);
+        let Page { from, to, .. } = page;
+        let Range { start, end } = &self.rest;
         let Question { form, as_of_seq, .. } = &self.claim.question;
         let wants_newest = *form == Form::Records && self.map.definition.is_of_keys();
         // So the proof of the newest revision does not grow with the history.

@@ -53,7 +53,8 @@ impl Expected<'_> {
     /// Fails if the checkpoints alone show that the log of the answer lacks the record.
     pub fn require_history(self, replaces: Option<&Replacement>) -> Result<()> {
         let Expected { receipt, checkpoint, .. } = self;
-        let (earlier, log) = (LogName::of(&receipt.origin), LogName::of(&checkpoint.origin));
+        let earlier = LogName::of(&receipt.origin);
+        let log = LogName::of(&checkpoint.origin);
         let leaves = receipt.leaf.seq.saturating_add(1);
         if earlier == log && receipt.size == checkpoint.size && receipt.root != checkpoint.root {
             return Err(self.contradiction(&format!("both have {} entries", receipt.size)));
@@ -78,9 +79,11 @@ impl Expected<'_> {
         ended_by: Option<u64>,
     ) -> Result<Fate> {
         let Verdict { key, leaf, .. } = self.receipt;
-        let (revision, mut later) = (leaf.revision.unwrap_or(1), None);
+        let revision = leaf.revision.unwrap_or(1);
+        let mut later = None;
         for found in records.iter().filter(|it| it.leaf.seq == leaf.seq || it.key == *key) {
-            let (seq, other) = (found.leaf.seq, found.leaf.revision.unwrap_or(1));
+            let seq = found.leaf.seq;
+            let other = found.leaf.revision.unwrap_or(1);
             if found.leaf == *leaf {
                 return Ok(found
                     .content
@@ -104,14 +107,15 @@ impl Expected<'_> {
 
     /// Whether the answer is of a later log of the receipt's name.
     pub fn is_replaced(self) -> bool {
-        let (earlier, log) =
-            (LogName::of(&self.receipt.origin), LogName::of(&self.checkpoint.origin));
+        let earlier = LogName::of(&self.receipt.origin);
+        let log = LogName::of(&self.checkpoint.origin);
         earlier.name == log.name && earlier.number < log.number
     }
 
     /// The error for a later log without the record. It is not an alarm if the reader has accepted that log.
     pub fn replaced(self) -> Error {
-        let (earlier, log) = (&self.receipt.origin, &self.checkpoint.origin);
+        let earlier = &self.receipt.origin;
+        let log = &self.checkpoint.origin;
         let detail = format!(
             "the log {earlier} was replaced by {log}, which lacks the record of the receipt, seq {}: a restore has lost it, or the \
              collection was dropped and created again",

@@ -114,7 +114,8 @@ impl LogFacts {
         if !note.contains(MARK) {
             return Ok(LogFacts::default());
         }
-        let (note, id) = (Note::parse(note)?, key_id(MARK));
+        let note = Note::parse(note)?;
+        let id = key_id(MARK);
         let line = note.signatures().iter().find(|line| line.name == MARK && line.key_id == id);
         let Some(line) = line else { return Ok(LogFacts::default()) };
         let malformed = || violation(format!("the line {MARK} is malformed"));

@@ -348,7 +348,8 @@ fn read_bound(from: &mut Decoder<'_>) -> Decoded<Bound> {
 }
 
 pub(super) fn read_leaf(from: &mut Decoder<'_>) -> Decoded<ShownLeaf> {
-    let (length, leaf) = (from.array()?, from.bytes()?.to_vec());
+    let length = from.array()?;
+    let leaf = from.bytes()?.to_vec();
     let opening = match length {
         Some(3) => Some(Opening { salt: fixed(from.bytes()?)?, body: from.bytes()?.to_vec() }),
         _ => None,
@@ -368,7 +369,8 @@ fn read_run(from: &mut Decoder<'_>) -> Decoded<ShownRun> {
 }
 
 fn read_entry(from: &mut Decoder<'_>) -> Decoded<ShownEntry> {
-    let (length, bytes) = (from.array()?, from.bytes()?.to_vec());
+    let length = from.array()?;
+    let bytes = from.bytes()?.to_vec();
     let content = match length {
         Some(5) => Content::Whole {
             value: bytes,
@@ -381,7 +383,8 @@ fn read_entry(from: &mut Decoder<'_>) -> Decoded<ShownEntry> {
     let running = match from.bytes()? {
         [] => Running::Absent,
         open if open.len() == 56 => {
-            let (count, sum) = (u64::from_be_bytes(fixed(&open[16..24])?), fixed(&open[24..])?);
+            let count = u64::from_be_bytes(fixed(&open[16..24])?);
+            let sum = fixed(&open[24..])?;
             Running::Open(fixed(&open[..16])?, Totals { count, sum: Sum::from_bytes(&sum) })
         }
         hash => Running::Hidden(fixed(hash)?),

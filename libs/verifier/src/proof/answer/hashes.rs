@@ -26,7 +26,8 @@ const FIRST_SUM: u8 = 0x17;
 pub const SENTINELS: [[u8; 1]; 2] = [[0x00], [0xff]];
 
 fn join<const N: usize>(prefix: u8, parts: &[&[u8]]) -> [u8; N] {
-    let (mut message, mut at) = ([prefix; N], 1);
+    let mut message = [prefix; N];
+    let mut at = 1;
     for part in parts {
         message[at..at + part.len()].copy_from_slice(part);
         at += part.len();

@@ -95,7 +95,8 @@ impl Claim {
             records
         });
         if self.erased > expired {
-            let (records, other) = (self.erased - expired, if expired > 0 { " other" } else { "" });
+            let records = self.erased - expired;
+            let other = if expired > 0 { " other" } else { "" };
             let text = format!(
                 "the collection has {records}{other} erased records; indexes and personal keys leave them out"
             );

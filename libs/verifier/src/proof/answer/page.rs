@@ -77,7 +77,9 @@ pub(super) fn check_runs<'p>(
             map.ends.len()
         )));
     }
-    let (mut entries, mut totals, mut trees) = (Vec::new(), Totals::default(), Vec::new());
+    let mut entries = Vec::new();
+    let mut totals = Totals::default();
+    let mut trees = Vec::new();
     for (run, seqs) in page.runs.iter().zip(map.runs()) {
         trees.push((seqs.end, run.count, tree_of(run, form, map.definition.is_of_keys())?));
         let [lower, inside @ .., upper] = &run.entries[..] else {
@@ -189,7 +191,8 @@ impl Log {
         shown: &'s [ShownLeaf],
         path: &[Hash],
     ) -> Result<(Vec<LeafRef<'s>>, Hash)> {
-        let (mut leaves, mut hashes) = (Vec::new(), Vec::new());
+        let mut leaves = Vec::new();
+        let mut hashes = Vec::new();
         for ShownLeaf { leaf: bytes, opening } in shown {
             let leaf = decode_leaf(bytes)?;
             opening.iter().try_for_each(|opening| leaf.check_body(&opening.salt, &opening.body))?;
@@ -224,7 +227,8 @@ impl Log {
                 erasures.push((at, Erasure::from_document(&document(body)?, leaf.seq)?));
             }
         }
-        let (mut is_used, mut records) = (vec![false; leaves.len()], Vec::new());
+        let mut is_used = vec![false; leaves.len()];
+        let mut records = Vec::new();
         for entry in wanted {
             let seq = entry.seq;
             let at = leaves.binary_search_by_key(&seq, |leaf| leaf.seq).ok();

@@ -75,7 +75,9 @@ fn range_of(
     field: &str,
     read: fn(&str) -> Option<Timestamp>,
 ) -> Option<RangeInclusive<i64>> {
-    let (filter, mut first, mut last) = (filter.to_object(), i64::MIN, i64::MAX);
+    let filter = filter.to_object();
+    let mut first = i64::MIN;
+    let mut last = i64::MAX;
     for (operator, operand) in filter.get(field).filter(|_| filter.len() == 1)?.as_object()?.iter()
     {
         let time = match operand {

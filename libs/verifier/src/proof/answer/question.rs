@@ -136,7 +136,8 @@ impl Question {
         if !self.fits(definition) {
             return Err(Error::invalid("the filter does not name the first fields of the map"));
         }
-        let (filter, mut prefix) = (self.filter.try_to_object()?, Vec::new());
+        let filter = self.filter.try_to_object()?;
+        let mut prefix = Vec::new();
         for (at, name) in names(definition).into_iter().enumerate() {
             let Some(condition) = filter.get(name) else { break };
             let field = Field { name, kinds: kinds.get(at).copied().unwrap_or_default() };
@@ -234,14 +235,17 @@ impl Field<'_> {
         let unknown = || {
             self.refuse("use a value, $eq, $prefix, or a range with $gt or $gte and $lt or $lte")
         };
-        let (mut low, mut high, mut of_type) = (None, None, None);
+        let mut low = None;
+        let mut high = None;
+        let mut of_type = None;
         for (operator, operand) in operators.iter() {
             let (side, is_after) = match operator {
                 "$gte" | "$gt" => (&mut low, operator == "$gt"),
                 "$lt" | "$lte" => (&mut high, operator == "$lte"),
                 _ => return Err(unknown()),
             };
-            let (value, mut bytes) = (self.operand(operand, true)?, prefix.to_vec());
+            let value = self.operand(operand, true)?;
+            let mut bytes = prefix.to_vec();
             if matches!(value, Value::Null | Value::Bool(_)) {
                 return Err(self.refuse("a range is over numbers, texts, binary values or times"));
             }

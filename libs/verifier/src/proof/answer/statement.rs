@@ -81,7 +81,8 @@ impl Statement {
     }
 
     fn read(object: &Object) -> Option<Statement> {
-        let (end, erased) = (number(object.get("end")?)?, number(object.get("erased")?)?);
+        let end = number(object.get("end")?)?;
+        let erased = number(object.get("erased")?)?;
         let maps = object.get("maps")?.as_array().filter(|maps| maps.len() <= INDEXES_MAX + 1)?;
         let maps = maps.iter().map(|map| StatedMap::read(map.as_object()?, end));
         Some(Statement { end, erased, maps: maps.collect::<Option<_>>()? }).filter(|_| end > 0)

@@ -28,7 +28,8 @@ fn type_name(first: u8) -> Option<&'static str> {
 impl Question {
     /// For each typed operand in `bound`: the number of its field, the bytes before it, and its type.
     fn operands<'b>(&self, bound: &'b [u8]) -> Vec<(usize, &'b [u8], &'static str)> {
-        let (mut rest, mut all) = (bound, Vec::new());
+        let mut rest = bound;
+        let mut all = Vec::new();
         for at in 0..self.filter.to_object().len() {
             let before = &bound[..bound.len() - rest.len()];
             all.extend(rest.first().copied().and_then(type_name).map(|own| (at, before, own)));
@@ -48,7 +49,8 @@ impl Question {
         if map.definition.is_of_keys() {
             return Ok(None);
         }
-        let (window, mut signature) = (self.window(&map.definition, &map.kinds)?, Vec::new());
+        let window = self.window(&map.definition, &map.kinds)?;
+        let mut signature = Vec::new();
         for (at, before, own) in self.operands(&window.start.bytes) {
             for (first, name) in TYPES {
                 if name != own && has([before, &[first]].concat())? {

@@ -123,8 +123,10 @@ impl Assessment {
     }
 
     fn add(&mut self, topic: &str, standing: Standing, text: String) -> &mut Requirement {
-        let (topic, place) = (topic.to_owned(), self.requirements.len());
-        let (is_required, is_warning) = (false, false);
+        let topic = topic.to_owned();
+        let place = self.requirements.len();
+        let is_required = false;
+        let is_warning = false;
         self.requirements.push(Requirement { topic, standing, is_required, is_warning, text });
         &mut self.requirements[place]
     }

@@ -35,7 +35,8 @@ impl Reader<'_> {
         let Verdict { size, root, ref origin, ref witnesses, .. } = verdict;
         let checkpoint = &Checkpoint { origin: origin.clone(), size, root, extensions: Vec::new() };
         let receipt = Receipt::read(bytes)?;
-        let (proof, replaces) = (receipt.since.as_ref(), verdict.replaces.as_ref());
+        let proof = receipt.since.as_ref();
+        let replaces = verdict.replaces.as_ref();
         let shown = Shown { checkpoint, witnesses, proof, replaces };
         let (mut assessment, since) = self.assess_log(shown, witnesses.len(), options)?;
         let note = TlogProof::parse(&receipt.proof)?.checkpoint;

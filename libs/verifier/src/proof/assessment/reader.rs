@@ -240,9 +240,11 @@ impl<'a> Reader<'a> {
     ) -> Result<(VerifiedCheckpoint, Option<Progress>)> {
         let verified = VerifiedCheckpoint::verify(note, self.keys)
             .map_err(|error| in_part("since", in_part("the checkpoint you hold", error)))?;
-        let (held, Shown { checkpoint, replaces, .. }) = (verified.checkpoint(), shown);
+        let held = verified.checkpoint();
+        let Shown { checkpoint, replaces, .. } = shown;
         let proof = shown.proof.filter(|proof| proof.held_size == held.size);
-        let (held_log, log) = (LogName::of(&held.origin), LogName::of(&checkpoint.origin));
+        let held_log = LogName::of(&held.origin);
+        let log = LogName::of(&checkpoint.origin);
         let is_disowned = succession(held, checkpoint).is_some_and(|(earlier, _)| earlier == held)
             && replaces.is_some_and(|began| !began.may_contain(held.size));
         let is_open = held_log.name == log.name && needs_proof(held, checkpoint) && !is_disowned;
@@ -277,7 +279,8 @@ impl Assessment {
     ///
     /// A file that names a witness without requiring it gives a warning, because a new record has no such signature yet.
     pub fn witnesses(&mut self, keys: &VerifierKeys, asked: usize, signed: usize) {
-        let (known, required) = (keys.witness_count(), asked.max(keys.witnesses_min()));
+        let known = keys.witness_count();
+        let required = asked.max(keys.witnesses_min());
         let count = format!("{signed} of {known} configured witnesses signed");
         if signed < required {
             let text = format!(

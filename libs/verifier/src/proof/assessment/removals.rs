@@ -116,8 +116,11 @@ impl Removals {
                 }
             }
         }
-        let (actor, reason) = (actor.map(str::to_owned), reason.map(str::to_owned));
-        let (first_time, last_time, is_remainder) = (time.clone(), time, false);
+        let actor = actor.map(str::to_owned);
+        let reason = reason.map(str::to_owned);
+        let first_time = time.clone();
+        let last_time = time;
+        let is_remainder = false;
         self.0.push(Removal { kind, records, first_time, last_time, actor, reason, is_remainder });
     }
 }

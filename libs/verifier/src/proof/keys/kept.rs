@@ -19,7 +19,8 @@ impl KeptCheckpoint {
     pub fn parse_all(text: &str) -> Result<Vec<KeptCheckpoint>> {
         let lines: Vec<&str> =
             text.lines().map(|line| line.trim_start_matches('\u{FEFF}')).collect();
-        let (mut all, mut read) = (Vec::new(), 0);
+        let mut all = Vec::new();
+        let mut read = 0;
         while let Some(empty) = lines[read..].iter().position(|line| !line.trim().is_empty()) {
             let Some((kept, count)) = KeptCheckpoint::at_start(&lines[read + empty..])? else {
                 return Err(Error::invalid(format!(

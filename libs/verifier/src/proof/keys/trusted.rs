@@ -155,7 +155,8 @@ impl VerifierKeys {
     /// Accepts a log that does not continue the earlier ones of its name.
     pub fn accept(&mut self, acceptance: Acceptance) -> Result<()> {
         if self.accepted.len() >= VERIFIER_KEYS_MAX {
-            let (limit, max) = ("the number of accepted logs", VERIFIER_KEYS_MAX as u64);
+            let limit = "the number of accepted logs";
+            let max = VERIFIER_KEYS_MAX as u64;
             return Err(Error::too_large(limit, max + 1, max));
         }
         self.accepted.push(acceptance);
@@ -249,7 +250,8 @@ impl VerifierKeys {
         if self.witnesses_min == 0 && self.checkpoints.is_empty() {
             return Cow::Borrowed(self);
         }
-        let (keys, accepted) = (self.keys.clone(), self.accepted.clone());
+        let keys = self.keys.clone();
+        let accepted = self.accepted.clone();
         Cow::Owned(VerifierKeys { keys, accepted, ..VerifierKeys::default() })
     }
 

@@ -17,7 +17,8 @@ fn leaves_appended_together_give_the_tree_that_they_give_one_by_one() {
             let mut one_by_one = Frontier::new();
             one_by_one.extend(&hashes[..start]);
             let mut together = one_by_one.clone();
-            let (mut expected, mut found) = (Vec::new(), Vec::new());
+            let mut expected = Vec::new();
+            let mut found = Vec::new();
             for hash in &hashes[start..end] {
                 one_by_one
                     .push_with(*hash, |level, index, hash| expected.push((level, index, *hash)));

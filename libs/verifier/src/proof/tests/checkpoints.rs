@@ -163,7 +163,9 @@ fn checkpoints_stay_valid_through_a_rotation_and_end_where_a_key_was_revoked() {
     let sign = |size: u64, keys: &[&dyn Signer]| {
         Checkpoint::new(ORDERS, size, [7; 32]).unwrap().sign(keys).unwrap().to_string()
     };
-    let (before, overlap, after) = (sign(10, &[&old]), sign(11, &[&new, &old]), sign(12, &[&new]));
+    let before = sign(10, &[&old]);
+    let overlap = sign(11, &[&new, &old]);
+    let after = sign(12, &[&new]);
     let forged = sign(13, &[&old]);
     let both = keys(&[new.verifier(), old.verifier()]);
     for note in [&before, &overlap, &after] {
@@ -219,7 +221,8 @@ fn two_checkpoints_compare_as_equal_newer_older_or_conflicting() {
         [(7, 7, Progress::Same), (7, 40, Progress::Ahead), (40, 7, Progress::Behind)]
     {
         let proof = log.since(held, shown);
-        let (held, shown) = (log.head(held), log.head(shown));
+        let held = log.head(held);
+        let shown = log.head(shown);
         assert_eq!(compare(&held, &shown, Some(&proof)).unwrap(), progress);
         assert_eq!(compare(&held, &shown, None).is_ok(), progress == Progress::Same);
         let other = Checkpoint { root: [7; 32], ..shown.clone() };

@@ -48,8 +48,10 @@ fn renumbered(bytes: &[u8]) -> Vec<u8> {
 
 #[test]
 fn a_receipt_with_the_newer_number_of_ed25519_is_verified() {
-    let (log, keys) = (Log::new(9), shop_keys());
-    let (older, root) = (log.cose(2, 9), log.head(9).root);
+    let log = Log::new(9);
+    let keys = shop_keys();
+    let older = log.cose(2, 9);
+    let root = log.head(9).root;
     let message = renumbered(&CoseReceipt::message(&older.headers, &root));
     let signature = shop_cose_key().sign(&message).unwrap();
     let newer = renumbered(&CoseReceipt { signature, ..older.clone() }.encode());

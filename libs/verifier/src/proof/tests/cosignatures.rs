@@ -117,8 +117,10 @@ fn a_key_has_the_id_and_the_text_forms_that_others_compute() {
 
 #[test]
 fn a_valid_cosignature_counts_and_one_of_other_facts_refuses_the_note() {
-    let (log, witness) = (Log::new(9), Witness::new(NAME, 1));
-    let (head, keys) = (log.head(9), keys(&[&witness]));
+    let log = Log::new(9);
+    let witness = Witness::new(NAME, 1);
+    let head = log.head(9);
+    let keys = keys(&[&witness]);
     let note = signed(&head, &[witness.cosign_head(&head)]);
     let verified = VerifiedCheckpoint::verify(&note, &keys).unwrap();
     assert_eq!(verified.witnesses(), [Cosigner { name: NAME.to_owned(), time_s: TIME_S }]);
@@ -145,7 +147,8 @@ fn a_valid_cosignature_counts_and_one_of_other_facts_refuses_the_note() {
 
 #[test]
 fn a_changed_byte_anywhere_in_a_cosignature_refuses_the_note() {
-    let (head, witness) = (Log::new(3).head(3), Witness::new(NAME, 1));
+    let head = Log::new(3).head(3);
+    let witness = Witness::new(NAME, 1);
     let keys = keys(&[&witness]);
     let good = witness.cosign_head(&head);
     for at in (0..good.signature.len()).step_by(61).chain([good.signature.len() - 1]) {
@@ -198,7 +201,8 @@ fn a_log_is_not_its_own_witness() {
 
 #[test]
 fn extension_lines_are_not_cosigned() {
-    let (head, witness) = (Log::new(3).head(3), Witness::new(NAME, 1));
+    let head = Log::new(3).head(3);
+    let witness = Witness::new(NAME, 1);
     let text = format!("{head}more\n");
     let mut note = Note::unsigned(&*text).unwrap();
     note.push(crate::proof::keys::sign_log(&shop_key(), ORDERS, &text).unwrap()).unwrap();
@@ -208,7 +212,8 @@ fn extension_lines_are_not_cosigned() {
 
 #[test]
 fn a_receipt_counts_ml_dsa_witnesses() {
-    let (log, witness) = (Log::new(9), Witness::new(NAME, 1));
+    let log = Log::new(9);
+    let witness = Witness::new(NAME, 1);
     let head = log.head(9);
     let note = signed(&head, &[witness.cosign_head(&head)]);
     let proof = TlogProof::new(5, inclusion_path(&log, 5, 9).unwrap(), note).unwrap();

@@ -87,7 +87,8 @@ pub(super) fn split(n: usize) -> usize {
 
 impl HashSource for Definition {
     fn node(&self, level: u8, index: u64) -> Result<Hash> {
-        let (start, width) = ((index as usize) << level, 1 << level);
+        let start = (index as usize) << level;
+        let width = 1 << level;
         assert!(start + width <= self.leaves.len(), "only complete subtrees are asked for");
         Ok(self.tree_hash(start, start + width))
     }

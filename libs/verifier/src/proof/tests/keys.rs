@@ -211,7 +211,8 @@ proptest! {
 #[test]
 fn a_file_of_keys_can_hold_checkpoints_as_they_are_printed() {
     let log = super::Log::new(9);
-    let (first, second) = (log.note(3), log.note(9));
+    let first = log.note(3);
+    let second = log.note(9);
     let text = format!("{first}{}\n{second}{}\nwitnesses 1\n", fixture::LOG, fixture::WITNESS);
     for text in [text.clone(), text.replace('\n', "\r\n")] {
         let keys = VerifierKeys::parse(&text).unwrap();

@@ -98,7 +98,9 @@ fn a_line_of_an_unknown_key_is_ignored_and_one_of_a_known_key_must_hold() {
     let (a, b, other) =
         (key("a", KeyKind::Log, 1), key("b", KeyKind::Log, 2), key("a", KeyKind::Log, 3));
     let note = signed("x\n", &[&a, &b]);
-    let (a, b, other) = (a.verifier(), b.verifier(), other.verifier());
+    let a = a.verifier();
+    let b = b.verifier();
+    let other = other.verifier();
     assert_eq!(note.signers(&[b.clone(), a.clone()]).unwrap().len(), 2);
     assert_eq!(note.signers(std::slice::from_ref(&b)).unwrap().len(), 1);
     // The same name with another key has another id, which belongs to no known key.

@@ -74,7 +74,8 @@ fn a_changed_cut_lengthened_swapped_or_moved_range_is_refused() {
     let tree = Definition::numbered(34);
     let hashes = leaf_hashes(&tree, 34);
     for size in sample(4, 1..=33_usize) {
-        let (root, n) = (tree.root(size), size as u64);
+        let root = tree.root(size);
+        let n = size as u64;
         for (first, end) in
             (0..size).flat_map(|first| (first + 1..=size).map(move |end| (first, end)))
         {
@@ -120,7 +121,8 @@ fn neighbouring_ranges_have_each_its_own_proof_and_cover_the_log_without_a_gap()
             for first in (0..size).step_by(page) {
                 let end = (first + page).min(size);
                 let proof = range_proof(&tree, first as u64, end as u64, size as u64).unwrap();
-                let (leaves, n) = (&hashes[first..end], size as u64);
+                let leaves = &hashes[first..end];
+                let n = size as u64;
                 verify_range(first as u64, leaves, n, &proof, &root).unwrap();
                 let mut other = leaves.to_vec();
                 other[(end - first) / 2][31] ^= 1;

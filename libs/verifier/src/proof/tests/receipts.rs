@@ -68,7 +68,8 @@ fn a_receipt_of_two_parts_proves_the_record_and_reports_the_missing_parts() {
 fn one_flipped_bit_in_any_byte_of_a_receipt_is_refused() {
     let log = Log::new(SIZE);
     let receipt = log.receipt(6, SIZE, HELD);
-    let (held, keys) = (log.note(HELD), shop_keys());
+    let held = log.note(HELD);
+    let keys = shop_keys();
     for bytes in [receipt.encode(), receipt.to_json().into_bytes()] {
         for at in sample(3, 0..bytes.len()) {
             let mut changed = bytes.clone();

@@ -93,7 +93,8 @@ pub(super) fn bent(path: &[Hash]) -> Vec<Vec<Hash>> {
 fn every_path_that_is_changed_cut_lengthened_or_swapped_is_refused() {
     let definition = Definition::numbered(70);
     for size in (1..=20).chain(sample(4, 21..=70)) {
-        let (root, n) = (definition.root(size), size as u64);
+        let root = definition.root(size);
+        let n = size as u64;
         for index in 0..size {
             let leaf = definition.tree_hash(index, index + 1);
             let path = definition.path(index, 0, size);
@@ -106,7 +107,8 @@ fn every_path_that_is_changed_cut_lengthened_or_swapped_is_refused() {
             assert!(is_violation(verify_inclusion(&stranger, index as u64, n, &path, &root)));
         }
         for old in 1..=size {
-            let (old_root, m) = (definition.root(old), old as u64);
+            let old_root = definition.root(old);
+            let m = old as u64;
             let path = definition.subproof(old, 0, size, true);
             for path in bent(&path) {
                 assert!(is_violation(verify_consistency(m, &old_root, n, &root, &path)));

@@ -119,7 +119,8 @@ fn consistency_paths_are_those_of_other_implementations() {
         let path: Vec<Hash> = path.iter().map(|text| hash(text)).collect();
         let made = consistency_path(&Definition::shared_vectors(), old as u64, new as u64).unwrap();
         assert_eq!(made, path);
-        let (old_root, new_root) = (hash(ROOTS[old]), hash(ROOTS[new]));
+        let old_root = hash(ROOTS[old]);
+        let new_root = hash(ROOTS[new]);
         verify_consistency(old as u64, &old_root, new as u64, &new_root, &path).unwrap();
     }
 }
@@ -187,10 +188,12 @@ impl SharedCase {
         let hash = |text: &String| STANDARD.decode(text).ok()?.try_into().ok();
         let path: Vec<Hash> = self.proof.iter().flatten().map(hash).collect::<Option<_>>()?;
         if let (Some(leaf), Some(root)) = (&self.leaf_hash, &self.root) {
-            let (leaf, root) = (hash(leaf)?, hash(root)?);
+            let leaf = hash(leaf)?;
+            let root = hash(root)?;
             return verify_inclusion(&leaf, self.leaf_idx, self.tree_size, &path, &root).ok();
         }
-        let (root1, root2) = (hash(self.root1.as_ref()?)?, hash(self.root2.as_ref()?)?);
+        let root1 = hash(self.root1.as_ref()?)?;
+        let root2 = hash(self.root2.as_ref()?)?;
         verify_consistency(self.size1, &root1, self.size2, &root2, &path).ok()
     }
 }

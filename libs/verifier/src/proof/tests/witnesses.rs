@@ -84,7 +84,8 @@ fn a_checkpoint_that_continues_the_last_one_is_accepted() {
 
 #[test]
 fn each_refusal_has_the_status_of_the_specification() {
-    let (log, good) = (Log::new(20), |old_size| request(&Log::new(20), old_size, 9));
+    let log = Log::new(20);
+    let good = |old_size| request(&Log::new(20), old_size, 9);
     let last = log.head(5);
     // Another log, and another key with the same name.
     let other = Checkpoint::new(fixture::ORIGIN, 9, log.head(9).root).unwrap();

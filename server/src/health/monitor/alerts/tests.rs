@@ -57,7 +57,8 @@ fn each_alert_is_raised_by_its_own_metric_above_its_limit_and_not_at_it() {
     assert_eq!(with(|f| f.recent.terms += 1), [Alert::Elections]);
     assert_eq!(with(|f| f.unusual = Some("0 writes".into())), [Alert::Unusual]);
     let late = |f: &mut Figures| {
-        (f.leaderless, f.cluster) = (Duration::ZERO, vec!["node 2 is late".into()]);
+        f.leaderless = Duration::ZERO;
+        f.cluster = vec!["node 2 is late".into()];
     };
     assert_eq!(with(late), [Alert::Cluster]);
 }

@@ -57,7 +57,8 @@ struct Selection<'a> {
 
 fn options_of(body: &str, format: FileFormat) -> Result<ExportOptions> {
     let Selection { filter: raw, fields, as_of, as_of_seq, all_revisions } = parse(body)?;
-    let (filter, fields) = (filter(raw)?, fields.unwrap_or_default());
+    let filter = filter(raw)?;
+    let fields = fields.unwrap_or_default();
     if format != FileFormat::Csv && !fields.is_empty() {
         return Err(Error::invalid("`fields` chooses the columns of a table; add ?format=csv"));
     }

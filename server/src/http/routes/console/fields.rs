@@ -98,7 +98,8 @@ struct Written {
 }
 
 async fn times(mut call: Call) -> Answer {
-    let (body, name) = (call.text().await?, call.path("collection"));
+    let body = call.text().await?;
+    let name = call.path("collection");
     call.answer(move |app| {
         let Written { field, values } = parse(&body)?;
         let collection = app.db.collection(&name);
@@ -128,7 +129,8 @@ struct Translated {
 }
 
 async fn translate(mut call: Call) -> Answer {
-    let (body, name) = (call.text().await?, call.path("collection"));
+    let body = call.text().await?;
+    let name = call.path("collection");
     call.answer(move |app| translated(app, &name, &body)).await
 }
 

@@ -98,7 +98,8 @@ async fn make_auditor_file(call: Call) -> Answer {
 }
 
 async fn list_removals(call: Call) -> Answer {
-    let (name, key) = (call.path("collection"), call.query("key"));
+    let name = call.path("collection");
+    let key = call.query("key");
     call.answer(move |app| {
         let removals = removals_of(app.reach("find", &name)?, &name, key.as_deref())?;
         Ok(json!({ "removals": removals }))
@@ -108,7 +109,8 @@ async fn list_removals(call: Call) -> Answer {
 
 async fn include(call: Call) -> Answer {
     let missing = || Error::invalid("the parameter seq is missing");
-    let (name, seq) = (call.path("collection"), call.number("seq")?.ok_or_else(missing)?);
+    let name = call.path("collection");
+    let seq = call.number("seq")?.ok_or_else(missing)?;
     call.answer(move |app| inclusion::of(app.reach("prove", &name)?, &name, seq)).await
 }
 
@@ -134,7 +136,8 @@ fn trust_of(app: &App, name: &str) -> Result<Trust> {
     });
     let mut jobs = Jobs { backups, ..Jobs::default() };
     if let Some(attesting) = app.attesting() {
-        let (witnesses, published) = (attesting.witnesses.load(), &attesting.published);
+        let witnesses = attesting.witnesses.load();
+        let published = &attesting.published;
         let now = Instant::now();
         jobs.witnessing = (!witnesses.is_empty()).then(|| Job {
             last: None,

@@ -66,13 +66,15 @@ struct Body<'a> {
 }
 
 async fn find(mut call: Call) -> Answer {
-    let (body, name) = (call.text().await?, call.path("collection"));
+    let body = call.text().await?;
+    let name = call.path("collection");
     call.answer(move |app| judge(app, &name, &body)).await
 }
 
 fn judge(app: &App, name: &str, body: &str) -> Result<Value> {
     let Body { filter: raw, time, since, until, as_of, as_of_seq, all_revisions } = parse(body)?;
-    let (filter, collection) = (filter(raw)?, app.db.collection(name));
+    let filter = filter(raw)?;
+    let collection = app.db.collection(name);
     let time = time.or(collection.describe()?.settings.time_field).filter(|it| it != COMMIT_TIME);
     let records = Aggregate { filter, time, as_of, as_of_seq, all_revisions, ..Aggregate::new() };
     let read =

@@ -51,7 +51,8 @@ impl Setup {
 
 #[tokio::test]
 async fn each_damaged_file_of_the_copy_is_fetched_again_with_and_without_a_restart() {
-    let (setup, mut stored) = (Setup::new(), Stored::default());
+    let setup = Setup::new();
+    let mut stored = Stored::default();
     let plan = setup.plan("copy");
     setup.add("a");
     let first_us = setup.back_up(&plan, &mut stored).await.unwrap();
@@ -75,7 +76,8 @@ async fn each_damaged_file_of_the_copy_is_fetched_again_with_and_without_a_resta
 
 #[tokio::test]
 async fn damage_in_a_large_file_that_was_not_read_is_found_when_the_file_changes() {
-    let (setup, mut stored) = (Setup::new(), Stored::default());
+    let setup = Setup::new();
+    let mut stored = Stored::default();
     let plan = setup.plan("copy");
     setup.add_large();
     for _ in 0..2 {
@@ -97,7 +99,8 @@ async fn damage_in_a_large_file_that_was_not_read_is_found_when_the_file_changes
 
 #[tokio::test]
 async fn a_part_that_is_lost_in_the_bucket_is_not_replaced_by_a_damaged_one() {
-    let (setup, mut stored) = (Setup::new(), Stored::default());
+    let setup = Setup::new();
+    let mut stored = Stored::default();
     let plan = setup.plan("copy");
     setup.add_large();
     setup.back_up(&plan, &mut stored).await.unwrap();

@@ -34,7 +34,8 @@ impl Alone {
             learner: true,
             ..JoinRequest::default()
         };
-        let (options, seeds) = (Options::new(), [self.peer_address.clone()]);
+        let options = Options::new();
+        let seeds = [self.peer_address.clone()];
         let joining = join(dir, &options, &seeds, &request, None, credentials);
         let joined = self.runtime.block_on(async { timeout(wait::TIMEOUT, joining).await });
         joined.expect("an answer in time")
@@ -42,7 +43,8 @@ impl Alone {
 }
 
 fn token(db: &Db, role: &str) -> String {
-    let (name, roles) = (format!("the-{role}"), vec![role.to_owned()]);
+    let name = format!("the-{role}");
+    let roles = vec![role.to_owned()];
     match db.manage_access(&AccessRequest::CreateToken(NewToken {
         name,
         roles,

@@ -44,7 +44,8 @@ fn a_change_that_was_already_made_is_confirmed() {
     let node = Alone::found();
     let server = node.serve(node.open(), ports::ANY).unwrap();
     let running = server.running();
-    let (cluster, app) = (running.cluster.clone().unwrap(), running.app.clone());
+    let cluster = running.cluster.clone().unwrap();
+    let app = running.app.clone();
     let create = |app: &App| {
         let options = CollectionOptions::new().if_not_exists(true);
         app.db.create_collection("events", options).map(drop)
@@ -87,8 +88,8 @@ fn a_stored_schema_and_an_existing_index_are_confirmed_by_the_other_nodes() {
         let node = Alone::found();
         let server = node.serve(node.open(), ports::ANY).unwrap();
         let running = server.running();
-        let (cluster, routes) =
-            (running.cluster.clone().unwrap(), http::router(running.app.clone()));
+        let cluster = running.cluster.clone().unwrap();
+        let routes = http::router(running.app.clone());
         let request = || {
             let request = Request::builder().method(method);
             let request = request.uri(format!("/v1/collections/events/{path}"));

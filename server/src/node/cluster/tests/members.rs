@@ -92,8 +92,10 @@ fn a_new_node_does_not_replace_a_running_one_with_the_same_address() {
         level: Level::OWN.number(),
         unencrypted: false,
     };
-    let (dir, seeds) = (node.folder.path().join("learner"), [node.peer_address.clone()]);
-    let (options, credentials) = (Options::new(), Credentials::default());
+    let dir = node.folder.path().join("learner");
+    let seeds = [node.peer_address.clone()];
+    let options = Options::new();
+    let credentials = Credentials::default();
     let joined = async {
         timeout(wait::TIMEOUT, join(&dir, &options, &seeds, &request, None, &credentials)).await
     };

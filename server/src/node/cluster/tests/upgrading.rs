@@ -19,7 +19,8 @@ fn the_level_rises_by_itself_and_an_earlier_program_is_refused_then() {
     wait::until("the level has risen", || db.database().shard.env.levels.all_read(Level::OWN));
     node.runtime.block_on(async {
         let mut client = client(&node.peer_address, None).unwrap();
-        let (peer_address, folder) = (ports::reserve_address(), vec![1; 16].into());
+        let peer_address = ports::reserve_address();
+        let folder = vec![1; 16].into();
         let join = wire::JoinRequest { peer_address, folder, ..Default::default() };
         let refused = client.join(join.clone()).await.unwrap_err();
         assert!(refused.message().contains("an earlier version"), "{refused}");

@@ -64,7 +64,8 @@ fn lines_fit_every_terminal_and_have_no_control_characters() {
 #[test]
 fn a_small_terminal_shows_all_columns_of_a_collection_with_a_long_name() {
     let lines = shown(&screen_of(&[&"n".repeat(200)]), 80, 9);
-    let (headings, row) = (&lines[7], &lines[8]);
+    let headings = &lines[7];
+    let row = &lines[8];
     assert!(headings.starts_with("collection ") && headings.ends_with(" read us"), "{headings}");
     assert_eq!(row.rfind('-'), headings.find("read us"), "{row}");
 }

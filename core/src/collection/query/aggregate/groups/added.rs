@@ -41,9 +41,10 @@ impl<'a> Added<'a> {
             numbers: owners.iter().map(|owner| classes.numbers[*owner as usize]).collect(),
             end: classes.end,
         });
-        let (column, classes) = (spread.column, of_elements.as_ref().unwrap_or(classes));
-        let (rows, is_total) =
-            (&*spread.rows, matches!(measure.function, Function::Sum | Function::Avg));
+        let column = spread.column;
+        let classes = of_elements.as_ref().unwrap_or(classes);
+        let rows = &*spread.rows;
+        let is_total = matches!(measure.function, Function::Sum | Function::Avg);
         let codes = match (measure.function, column.numbers()) {
             (_, Some(numbers)) if is_total && numbers.scale.has_amounts() => {
                 return Ok(Some(Added::Sums(numbers, sums(numbers, column, rows, classes))));
@@ -86,7 +87,8 @@ impl<'a> Added<'a> {
 impl ClassCodes {
     /// Sorts codes by their class, which is below `end`.
     fn new(all: impl Iterator<Item = (u32, u64, u32)> + Clone, end: usize) -> Self {
-        let (all, mut starts) = (all.filter(|(_, code, _)| *code != NULL), vec![0; end + 1]);
+        let all = all.filter(|(_, code, _)| *code != NULL);
+        let mut starts = vec![0; end + 1];
         all.clone().for_each(|(number, ..)| starts[number as usize] += 1);
         (1..=end).for_each(|at| starts[at] += starts[at - 1]);
         let mut codes = vec![(NULL, 0); starts[end] as usize];
@@ -104,7 +106,8 @@ impl ClassCodes {
         for (number, code) in classes.numbers.iter().zip(column.codes(rows)) {
             counts[*number as usize * width + code as usize] += 1;
         }
-        let (mut starts, mut kept) = (vec![0], 0);
+        let mut starts = vec![0];
+        let mut kept = 0;
         let mut codes = vec![(NULL, 0); counts.len().min(rows.len()) + 1];
         for of_class in counts.chunks(width) {
             for (code, count) in (FIRST..).zip(&of_class[FIRST as usize..]) {
@@ -124,12 +127,13 @@ impl ClassCodes {
 
 /// The highest or lowest code of each class. That of null if it has no other.
 fn extremes(is_max: bool, column: &Column, rows: &[Row], classes: &Classes) -> Vec<u64> {
-    let (mut found, best) =
-        (vec![NULL; classes.end], if is_max { column.highest() } else { FIRST });
+    let mut found = vec![NULL; classes.end];
+    let best = if is_max { column.highest() } else { FIRST };
     for step in 0..rows.len() {
         // Times grow, so their extremes are usually found at once.
         let at = if is_max { rows.len() - 1 - step } else { step };
-        let (known, code) = (&mut found[classes.numbers[at] as usize], column.code(rows[at]));
+        let known = &mut found[classes.numbers[at] as usize];
+        let code = column.code(rows[at]);
         if code != NULL && (*known == NULL || (code > *known) == is_max) {
             *known = code;
             if classes.end == 1 && code == best {
@@ -160,7 +164,8 @@ fn sums(numbers: &Numbers, column: &Column, rows: &[Row], classes: &Classes) -> 
         // Only the code of null is below the first one here.
         let add = |(all, nulls), code| (all + code, nulls + u64::from(code == NULL));
         let (all, nulls): (u64, u64) = column.codes(rows).fold((0, 0), add);
-        let (codes, count) = ((all - nulls * NULL).into(), rows.len() as u32 - nulls as u32);
+        let codes = (all - nulls * NULL).into();
+        let count = rows.len() as u32 - nulls as u32;
         return vec![Sum { codes, count, decimals: 0 }];
     }
     let mut sums = vec![Sum::default(); classes.end];
@@ -172,8 +177,9 @@ fn sums(numbers: &Numbers, column: &Column, rows: &[Row], classes: &Classes) -> 
 impl Sum {
     /// Returns how much the memory of `total` has grown.
     pub fn add_to(&self, total: &mut Total, numbers: &Numbers) -> u64 {
-        let (count, sum, known) =
-            (self.count.into(), numbers.sum(self.count, self.codes), total.bytes());
+        let count = self.count.into();
+        let sum = numbers.sum(self.count, self.codes);
+        let known = total.bytes();
         match numbers.scale {
             _ if count == 0 => {}
             Scale::Amounts { are_whole_ones_integers } => {

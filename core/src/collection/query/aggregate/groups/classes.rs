@@ -44,7 +44,8 @@ impl Classes {
     /// Separates rows whose `codes` differ, which are below `end`.
     #[inline]
     pub fn divide(&mut self, codes: impl Iterator<Item = u64>, end: u64) {
-        let (has_room, rows) = (self.has_room_for(end), self.numbers.len());
+        let has_room = self.has_room_for(end);
+        let rows = self.numbers.len();
         let pairs = self.numbers.iter_mut().zip(codes);
         if has_room {
             pairs.for_each(|(number, code)| *number = *number * end as u32 + code as u32);

@@ -198,7 +198,9 @@ fn divide_by_period(classes: &mut Classes, calendar: &Calendar, column: &Column,
         return classes.divide_by(column, rows);
     };
     // Neighbours are usually in the same period.
-    let (mut period, mut start, mut length) = (0, 0, 0);
+    let mut period = 0;
+    let mut start = 0;
+    let mut length = 0;
     let periods = column.codes(rows).map(|code| {
         if code.wrapping_sub(start) >= length {
             period = ends.partition_point(|end| *end <= code);
@@ -213,7 +215,8 @@ fn divide_by_period(classes: &mut Classes, calendar: &Calendar, column: &Column,
 /// The code after the last one of each period, beginning with that of null. `None` if the column has no scale of times, or
 /// if finding the periods would take longer than looking at each row.
 fn period_ends(calendar: &Calendar, column: &Column, rows: usize) -> Option<Vec<u64>> {
-    let (seconds, end) = (column.numbers()?.seconds()?, column.highest() + 1);
+    let seconds = column.numbers()?.seconds()?;
+    let end = column.highest() + 1;
     let mut ends = vec![NULL + 1];
     while let Some(&next) = ends.last().filter(|next| **next < end) {
         if ends.len() > rows {

@@ -70,7 +70,8 @@ impl Measured {
         let mut grown = 0;
         for value in source.values(&measure.target)?.values().iter().filter(|it| !it.is_null()) {
             grown += self.add_value(at, measure, value, times).ok_or_else(|| {
-                let (function, field) = (measure.function.as_str(), measure.target.as_str());
+                let function = measure.function.as_str();
+                let field = measure.target.as_str();
                 let wanted = "numbers or decimal text such as -12.50";
                 unusable(&format!("{function} of {field}"), wanted, value, source)
             })?;
@@ -89,7 +90,8 @@ impl Measured {
     ) -> Option<u64> {
         match self {
             Measured::Totals(totals) => {
-                let (known, total) = (totals[at].bytes(), &mut totals[at]);
+                let known = totals[at].bytes();
+                let total = &mut totals[at];
                 (0..times).all(|_| total.add(value)).then(|| total.bytes() - known)
             }
             Measured::Extremes(extremes) => {

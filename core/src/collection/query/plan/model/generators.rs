@@ -165,8 +165,8 @@ fn document(arrays: bool) -> impl Strategy<Value = Document> {
     let objects = prop::collection::vec(element, 0..4).prop_map(Value::Array);
     let inner = if arrays { prop_oneof![object, objects].boxed() } else { object };
     // The path `o.y` also reaches a field with this whole name.
-    let (o, dotted) =
-        (prop::option::weighted(0.6, inner), prop::option::weighted(0.3, value(false)));
+    let o = prop::option::weighted(0.6, inner);
+    let dotted = prop::option::weighted(0.3, value(false));
     (field(arrays), field(false), field(arrays), o, dotted).prop_map(|(a, b, c, o, dotted)| {
         let fields = [("a", a), ("b", b), ("c", c), ("o", o), ("o.y", dotted)].into_iter();
         let fields = fields.filter_map(|(name, value)| Some((name, value?)));
@@ -177,7 +177,8 @@ fn document(arrays: bool) -> impl Strategy<Value = Document> {
 fn records(arrays: bool) -> impl Strategy<Value = BTreeMap<u64, Record>> {
     let gaps = (1..3_u64, 0..3_i64, document(arrays));
     (prop::collection::vec(gaps, 0..17), any::<u64>()).prop_map(|(rows, seed)| {
-        let (mut seq, mut time_us) = (0, 0);
+        let mut seq = 0;
+        let mut time_us = 0;
         let row = |(at, (gap, pause, document)): (usize, (u64, i64, Document))| {
             seq += gap;
             time_us += pause / 2;

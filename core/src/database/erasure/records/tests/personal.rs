@@ -41,7 +41,8 @@ fn check_that_it_is_unknown(db: &Db) {
 
 #[test]
 fn an_erased_personal_key_is_in_no_file_and_can_be_used_again() {
-    let (disk, clock) = (SimDisk::new(), SimClock::new(0));
+    let disk = SimDisk::new();
+    let clock = SimClock::new(0);
     let db = open(&disk, &clock, 1);
     let people = db.create_collection("people", personal().revisions(true)).unwrap();
     people.create_index("by_number", &["number"], Default::default()).unwrap();
@@ -89,7 +90,8 @@ fn an_erased_personal_key_is_in_no_file_and_can_be_used_again() {
 
 #[test]
 fn a_crash_during_an_erasure_leaves_a_personal_key_that_can_be_erased_or_none() {
-    let (disk, clock) = (SimDisk::new(), SimClock::new(0));
+    let disk = SimDisk::new();
+    let clock = SimClock::new(0);
     let db = open(&disk, &clock, 1);
     let people = db.create_collection("people", personal()).unwrap();
     for key in ["a", MARK, "b", "z"] {
@@ -123,7 +125,8 @@ fn a_crash_during_an_erasure_leaves_a_personal_key_that_can_be_erased_or_none() 
 #[test]
 fn a_personal_key_is_free_before_its_old_entries_have_left_the_tables() {
     for revisions in [false, true] {
-        let (disk, clock) = (SimDisk::new(), SimClock::new(0));
+        let disk = SimDisk::new();
+        let clock = SimClock::new(0);
         let db = open(&disk, &clock, 1);
         let people = db.create_collection("people", personal().revisions(revisions)).unwrap();
         let options = EraseOptions {
@@ -164,7 +167,8 @@ fn a_personal_key_is_free_before_its_old_entries_have_left_the_tables() {
 
 #[test]
 fn a_personal_key_stays_known_while_one_of_its_revisions_is_held() {
-    let (disk, clock) = (SimDisk::new(), SimClock::new(0));
+    let disk = SimDisk::new();
+    let clock = SimClock::new(0);
     let db = open(&disk, &clock, 1);
     let options = personal().revisions(true).set("retain_max_days", 10);
     let people = db.create_collection("people", options).unwrap();
@@ -195,7 +199,8 @@ fn a_personal_key_stays_known_while_one_of_its_revisions_is_held() {
 
 #[test]
 fn a_hold_for_a_damaged_record_protects_all_records_until_it_is_released() {
-    let (disk, clock) = (SimDisk::new(), SimClock::new(0));
+    let disk = SimDisk::new();
+    let clock = SimClock::new(0);
     let db = open(&disk, &clock, 1);
     let people = db.create_collection("people", personal()).unwrap();
     people.insert(("a", numbered(1))).unwrap();
@@ -222,7 +227,8 @@ fn a_hold_for_a_damaged_record_protects_all_records_until_it_is_released() {
 
 #[test]
 fn an_erasure_of_a_person_takes_the_earlier_revisions_of_a_personal_key_along() {
-    let (disk, clock) = (SimDisk::new(), SimClock::new(0));
+    let disk = SimDisk::new();
+    let clock = SimClock::new(0);
     let db = open(&disk, &clock, 1);
     let schema = doc! { "properties": { "customer": { "x-subject": true } } };
     let options = personal().revisions(true).schema(schema.try_to_object().unwrap());
@@ -246,7 +252,8 @@ fn an_erasure_of_a_person_takes_the_earlier_revisions_of_a_personal_key_along() 
 
 #[test]
 fn a_restore_of_an_earlier_block_does_not_bring_a_personal_key_back() {
-    let (disk, clock) = (SimDisk::new(), SimClock::new(0));
+    let disk = SimDisk::new();
+    let clock = SimClock::new(0);
     let db = open(&disk, &clock, 1);
     let people = db.create_collection("people", personal().block_records(4)).unwrap();
     people.insert_many(["a", MARK, "z"].map(|key| (key, numbered(1)))).unwrap();

@@ -18,7 +18,8 @@ fn every_size_has_exactly_the_files_of_the_specification() {
         let export = log.export(size, &disk).unwrap();
         let expected = log.files(size);
         assert!(exported(&disk) == expected, "{size}");
-        let (tiles, bundles) = (tile_files(size).count() as u64, size.div_ceil(256));
+        let tiles = tile_files(size).count() as u64;
+        let bundles = size.div_ceil(256);
         let bytes = expected.values().map(|bytes| bytes.len() as u64).sum();
         assert_eq!(export, TlogExport { size, tiles, bundles, files_kept: 0, bytes });
     }
@@ -138,7 +139,8 @@ fn progress_reaches_the_end() {
     let log = Log::new(700, 0);
     let seen = RefCell::new(Vec::new());
     let progress = |done, total| seen.borrow_mut().push((done, total));
-    let (note, root) = (log.note(600), log.root(600));
+    let note = log.note(600);
+    let root = log.root(600);
     let disk = SimDisk::new();
     export_tlog(&log.ledger, &note, 600, &root, &disk, Path::new(OUT), &progress).unwrap();
     assert_eq!(*seen.borrow(), [(256, 600), (512, 600), (600, 600)]);

@@ -33,7 +33,8 @@ fn beginnings(log: &Log) -> [SimDisk; 2] {
 #[test]
 fn a_crash_at_any_operation_shows_no_partial_log_and_the_next_export_completes_it() {
     let log = Log::new(260, 0);
-    let (earlier, expected) = (log.files(250), log.files(260));
+    let earlier = log.files(250);
+    let expected = log.files(260);
     for beginning in beginnings(&log) {
         let undisturbed = copy(&beginning);
         log.export(260, &undisturbed).unwrap();
@@ -67,7 +68,8 @@ fn a_crash_at_any_operation_shows_no_partial_log_and_the_next_export_completes_i
 #[test]
 fn a_fault_at_any_operation_is_reported_and_the_next_export_completes_the_log() {
     let log = Log::new(260, 0);
-    let (earlier, expected) = (log.files(250), log.files(260));
+    let earlier = log.files(250);
+    let expected = log.files(260);
     for beginning in beginnings(&log) {
         let undisturbed = copy(&beginning);
         undisturbed.count_reads(true);
@@ -97,7 +99,8 @@ fn a_fault_at_any_operation_is_reported_and_the_next_export_completes_the_log() 
 #[test]
 fn a_flipped_byte_of_the_ledger_is_reported_and_not_exported() {
     let log = Log::new(1_000, 0);
-    let (earlier, all) = (log.files(300), log.files(1_000));
+    let earlier = log.files(300);
+    let all = log.files(1_000);
     let position = log.ledger.position();
     let files = log.disk.files();
     let places = files.iter().flat_map(|path| {
@@ -111,7 +114,8 @@ fn a_flipped_byte_of_the_ledger_is_reported_and_not_exported() {
         let damaged = copy(&log.disk);
         damaged.flip(path, offset, 0x10);
         let ledger = open(&damaged, position);
-        let (note, root) = (log.note(1_000), log.root(1_000));
+        let note = log.note(1_000);
+        let root = log.root(1_000);
         let out = SimDisk::new();
         log.export(300, &out).unwrap();
         let error = export_from(&ledger, &note, 1_000, &root, &out).unwrap_err();

@@ -15,9 +15,11 @@ const NOTE_BYTES: usize = crate::limits::NOTE_BYTES_MAX + 1;
 #[test]
 fn an_inconsistent_export_is_refused_before_anything_is_written() {
     let log = Log::new(700, 0);
-    let (held, empty) = (SimDisk::new(), SimDisk::new());
+    let held = SimDisk::new();
+    let empty = SimDisk::new();
     log.export(600, &held).unwrap();
-    let (before, ops) = (exported(&held), held.ops());
+    let before = exported(&held);
+    let ops = held.ops();
     let other = Log::new(1_000, 1);
     for disk in [&held, &empty] {
         let root = log.root(650);
@@ -25,7 +27,8 @@ fn an_inconsistent_export_is_refused_before_anything_is_written() {
         refused(export(&log.note(649), 650, &root), Code::InvalidArgument, "650 leaves");
         refused(export(&log.note(650), 650, &[1; 32]), Code::InvalidArgument, "this root");
         refused(export("no note", 650, &root), Code::IntegrityViolation, "blank line");
-        let (beyond, root) = (note_of(ORIGIN, 5_000, [1; 32]), [1; 32]);
+        let beyond = note_of(ORIGIN, 5_000, [1; 32]);
+        let root = [1; 32];
         refused(export(&beyond, 5_000, &root), Code::InvalidArgument, "the ledger has");
         let wrong = note_of(ORIGIN, 650, [1; 32]);
         refused(export(&wrong, 650, &root), Code::IntegrityViolation, "root of the checkpoint");

@@ -153,7 +153,9 @@ impl Answers<'_> {
     }
 
     pub fn check_evidence(&self, after: usize, until: usize) {
-        let (db, first, last) = (&self.world.pair.db, self.time(after), self.time(until));
+        let db = &self.world.pair.db;
+        let first = self.time(after);
+        let last = self.time(until);
         let filter =
             Object::from_iter([(TIME, Object::from_iter([("$gt", first), ("$lte", last)]))]);
         let evidence =
@@ -166,7 +168,8 @@ impl Answers<'_> {
         if excused == Excused::All {
             return;
         }
-        let (replaced, mut shown) = (checked.replaced().unwrap().unwrap(), Vec::new());
+        let replaced = checked.replaced().unwrap().unwrap();
+        let mut shown = Vec::new();
         for record in checked.findings.records.iter().map(|it| &it.record) {
             let row = record.document.to_object();
             let before = replaced.get(&record.seq).map(|it| it.to_object()).unwrap_or_default();

@@ -68,7 +68,9 @@ impl World {
     }
 
     fn write(&mut self) -> String {
-        let (id, other, n) = (self.key(), self.key(), self.moments.len());
+        let id = self.key();
+        let other = self.key();
+        let n = self.moments.len();
         let statement = match self.dice.below(9) {
             0 => format!("DELETE FROM t WHERE id = {id}"),
             1 => format!(
@@ -89,7 +91,8 @@ impl World {
 
     fn migration(&mut self) -> String {
         self.allow("migration");
-        let (name, n) = (self.dice.below(2), self.moments.len());
+        let name = self.dice.below(2);
+        let n = self.moments.len();
         let change = match self.dice.below(7) {
             0 | 1 => format!("ADD IF NOT EXISTS x{name} int DEFAULT {n}"),
             2 => format!("ADD IF NOT EXISTS x{name} int"),
@@ -123,7 +126,8 @@ impl World {
     }
 
     fn erase(&mut self) {
-        let (key, t) = (self.key().to_string(), self.pair.db.collection("t"));
+        let key = self.key().to_string();
+        let t = self.pair.db.collection("t");
         println!("erasure of {key}");
         t.erase(&[key.as_str()], &all_revisions()).unwrap();
         self.erased.insert(key);
@@ -204,7 +208,8 @@ impl World {
 
     /// Checks the state at each moment from `first` on, and a number of random `periods` between them.
     fn check(&mut self, first: usize, periods: usize) {
-        let (mut dice, end) = (Dice::new(self.dice.bits()), self.moments.len());
+        let mut dice = Dice::new(self.dice.bits());
+        let end = self.moments.len();
         let answers = Answers { audit: Audit::read(&self.pair, &self.erased), world: self };
         (first..end).for_each(|step| answers.check_state(step));
         for _ in 0..periods {
@@ -244,7 +249,8 @@ fn run(seed: u64) {
 #[ignore = "needs PostgreSQL"]
 fn answers_equal_an_audit_trigger_or_have_a_warning_that_covers_the_difference() {
     let number = |name, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
-    let (first, count): (u64, u64) = (number("BLOCKDB_SEED", 1), number("BLOCKDB_SEEDS", 3));
+    let first: u64 = number("BLOCKDB_SEED", 1);
+    let count: u64 = number("BLOCKDB_SEEDS", 3);
     // A seed mostly waits for its servers.
     const THREADS: usize = 4;
     let failures = |start| {
