@@ -13,8 +13,10 @@ fn call(served: &Served, token: &str, path: &str, body: &str) -> (u16, String) {
     let headers = format!("authorization: Bearer {token}\r\ncontent-type: application/json\r\n");
     let (status, mut rest) =
         served.ask(if body.is_empty() { "GET" } else { "POST" }, path, &headers, body);
-    let mut text = String::new();
-    rest.read_to_string(&mut text).unwrap();
+    let mut bytes = Vec::new();
+    rest.read_to_end(&mut bytes).unwrap();
+    // A period file is binary.
+    let text = String::from_utf8_lossy(&bytes);
     (status, text.split_once("\r\n\r\n").unwrap().1.to_owned())
 }
 
