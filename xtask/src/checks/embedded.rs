@@ -57,8 +57,8 @@ const VARIANTS: [Variant; 4] = [
     Variant {
         name: "blockdb_mobile",
         is_program: false,
-        features: &["bindgen", "default", "published", "shared", "witnesses"],
-        dependencies: &["blockdb_audit", "blockdb_server", "blockdb_storage"],
+        features: &["bindgen", "default", "periods", "published", "shared", "witnesses"],
+        dependencies: &["blockdb_audit", "blockdb_evidence", "blockdb_server", "blockdb_storage"],
     },
     Variant {
         name: TRANSFER,
