@@ -33,6 +33,11 @@ fn serve(shell: &Shell, db: &str) -> Server {
     Server::of(command)
 }
 
+/// Kills the server. Its jobs begin before it reports that it is ready, so their lines can be in both parts of the log.
+fn whole_log(server: Server) -> String {
+    server.beginning.clone() + &server.log_after_kill()
+}
+
 fn back_up(server: &Server) -> blockdb::Result<blockdb::BackupReport> {
     Db::connect(&server.url)?.backup("")
 }
@@ -206,19 +211,21 @@ fn each_damaged_object_of_a_direct_backup_is_found_in_slices_and_costs_at_most_i
 #[test]
 fn a_server_reads_its_backup_repairs_it_and_raises_the_alert() {
     let shell = Shell::new();
-    let mut server = serve(&shell, "data");
+    let server = serve(&shell, "data");
     // The first look of this process came before this backup, so the next process begins the pass.
-    server.next_line_with("a backup was made");
+    wait::until("a backup was made", || {
+        (server.beginning.clone() + &server.log()).contains("a backup was made")
+    });
     server.terminate();
     files(&shell, "nas", "blockchain_").iter().for_each(|path| damage(path));
 
     let server = serve(&shell, "data");
     await_alert(&shell, &server, "was repaired at");
     shell.json("backup --verify nas", 0);
-    assert!(server.log_after_kill().contains("the whole backup was read"));
+    assert!(whole_log(server).contains("the whole backup was read"));
     let server = serve(&shell, "data");
     await_alert(&shell, &server, "was repaired at");
-    assert!(!server.log_after_kill().contains("the whole backup was read"));
+    assert!(!whole_log(server).contains("the whole backup was read"));
 }
 
 #[test]
