@@ -9,6 +9,7 @@ use blockdb::{Error, Result};
 
 use super::Follower;
 use super::migration::Migration;
+use super::prepare::Catalog;
 use super::stream::Link;
 use super::transaction::{AUTHOR, Item, Target, Transaction};
 use crate::client::{Connection, Mode};
@@ -42,10 +43,19 @@ const UNTRANSLATABLE: &str = "PostgreSQL cannot send this change, nor skip it; c
 /// Items, and their size in bytes.
 pub(super) type Chunk = (Vec<Item>, usize);
 
+/// The part of the WAL that a reader passes on.
+pub(super) struct Span {
+    pub start: Position,
+    /// `None` if it has no end.
+    pub until: Option<Lsn>,
+}
+
 pub(super) struct Reader<'a> {
     follower: Follower<'a>,
     link: &'a Link,
     source: &'a Source,
+    /// The catalog as each look of this stream has found it.
+    catalog: &'a Catalog,
     start: Position,
     until: Option<Lsn>,
     connection: Connection,
@@ -74,8 +84,8 @@ impl<'a> Reader<'a> {
         follower: Follower<'a>,
         link: &'a Link,
         source: &'a Source,
-        start: Position,
-        until: Option<Lsn>,
+        catalog: &'a Catalog,
+        Span { start, until }: Span,
         connection: Connection,
         chunks: Sender<Chunk>,
     ) -> Self {
@@ -83,6 +93,7 @@ impl<'a> Reader<'a> {
             follower,
             link,
             source,
+            catalog,
             start,
             until,
             connection,
@@ -305,7 +316,14 @@ impl<'a> Reader<'a> {
         }
         let current = self.definitions[&relation.oid].1.clone();
         let replaced = followed.replaced(relation, current.as_ref());
-        let migration = Migration::of(followed, current.as_ref(), relation, commit);
+        // A migration after the last look cannot have changed a commit before it. Its warning would not cover that commit either.
+        let precedes_look = self.time_us < self.link.look.lock().time_us;
+        let latest_possible = if precedes_look && followed.membership.is_some() {
+            Some(&self.catalog.of(followed).table)
+        } else {
+            current.as_ref()
+        };
+        let migration = Migration::of(followed, latest_possible, relation, commit);
         self.chunk.0.push(Item::Described { table: index, migration });
         // The journal gets the exclusions of an attached table only with the next look at the catalog.
         let is_attached =

@@ -12,7 +12,7 @@ use super::copier::{Copier, Task};
 use super::copies::Copies;
 use super::prepare::{Catalog, Prepared};
 use super::reach::Look;
-use super::reader::Reader;
+use super::reader::{Reader, Span};
 use super::writer::Writer;
 use crate::client::{Connection, Mode};
 use crate::history::journal::Source;
@@ -112,7 +112,8 @@ pub(super) fn stream(
     let look = Mutex::new(Look { time_us: catalog.server.now_us, wal_end: None });
     let link = &Link { stored: start.0.into(), look, ..Link::default() };
     let (items, received) = channel();
-    let reader = Reader::new(follower, link, &source, position, until, connection, items);
+    let span = Span { start: position, until };
+    let reader = Reader::new(follower, link, &source, catalog, span, connection, items);
     let (ranges, copied) = sync_channel(1);
     let copier = Copier { follower, link, catalog, tasks, ranges };
     std::thread::scope(|scope| {
