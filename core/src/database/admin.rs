@@ -90,7 +90,7 @@ impl Database {
         };
         let genesis = descriptor.genesis_body(self.shard.env.root_id)?;
         act.record(&descriptor, Some((LeafKind::Genesis, &genesis)))?;
-        // Other workers that start now wait for `act`, so they find the collection with all its indexes.
+        // Other processes that start now wait for `admin_op`, so they find the collection with all its indexes.
         for index in &options.indexes {
             self.begin_index(&act, name, index, true)?;
         }
@@ -130,7 +130,8 @@ impl Database {
         let before_days = view.descriptor.settings.retain_min_days;
         check_minimum(before_days, &descriptor.settings, is_confirmed(changes))?;
         if !is_confirmed(changes) {
-            // Counting can take long, so writers continue meanwhile. `act` excludes other changes of the descriptor.
+            // Counting can take long, so writers continue meanwhile. `admin_op` excludes other changes of the
+            // descriptor.
             check_harmless(&view, &descriptor, &self.shard)?;
         }
         let _gate = view.collection.gate.write();
@@ -149,7 +150,8 @@ impl Database {
         Ok(descriptor)
     }
 
-    /// Replaces the import profile if its text is `expected`, and if the secret stays the same. Returns the profile afterwards.
+    /// Replaces the import profile if its text is `expected`, and if the secret stays the same. Returns the profile
+    /// afterwards.
     pub fn swap_import_profile(
         &self,
         name: &str,
@@ -187,7 +189,8 @@ impl Database {
             return self.purge_dropped(name, actor)?.ok_or(missing);
         }
         self.refuse_needed_journal(name)?;
-        // Writers and other operations must not wait for the archive. If it is away, the last blocks are not signed now.
+        // Writers and other operations must not wait for the archive. If it is unavailable, the last blocks are not
+        // signed now.
         match fetch_signed_leaves(self.shard.snapshot().by_name(name)?) {
             Err(error) if error.code() == Code::Unavailable => {}
             fetched => fetched?,
@@ -196,7 +199,7 @@ impl Database {
         let view = self.shard.snapshot().by_name(name)?.clone();
         let gate = view.collection.gate.write();
         self.shard.readers().refuse_prepared(view.collection.id, name)?;
-        // Records may have been written before the gate was closed.
+        // Records may have been written before the collection was locked.
         Retention::now(self.shard.snapshot().by_name(name)?, &self.shard)?.check_all()?;
         self.shard.seal(view.collection.id)?;
         self.shard.sealer.wait_for_ledger(&self.shard, view.collection.id)?;
@@ -222,8 +225,8 @@ impl Database {
         purged.and(archived).map(|()| Tombstone { erased, ..tombstone })
     }
 
-    /// Purges the dropped collections with this name in all groups. Returns the final state of the last one, or `None` if
-    /// there is none.
+    /// Purges the dropped collections with this name in all groups. Returns the final state of the last one, or `None`
+    /// if there is none.
     fn purge_dropped(&self, name: &str, actor: &Actor) -> Result<Option<Tombstone>> {
         let has_groups = self.shard.current().groups().is_some();
         match self.other_groups().filter(|_| has_groups) {

@@ -1,5 +1,5 @@
-//! What differs for an app on a phone. No operator watches it: its user fills the disk, changes the date, and moves to a new
-//! phone without access to files.
+//! Special behaviour for an app on a phone. No operator watches an app. Its user can fill the disk, change the date,
+//! and move to a new phone without access to files.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,8 +14,8 @@ pub(super) const FULL: &str = "the disk was full when the database was opened, s
                                free some space, then close it and open it again";
 
 impl Options {
-    /// For apps. On a full disk, the database opens for reading. Commit times ignore changes of the date between two openings
-    /// (`shard/clock.rs`).
+    /// For apps. On a full disk, the database opens for reading. Commit times ignore changes of the date between two
+    /// openings (`shard/clock.rs`).
     #[doc(hidden)]
     pub fn for_app(mut self) -> Self {
         self.is_of_app = true;
@@ -32,7 +32,7 @@ impl Options {
 
     pub(super) fn open_even_if_full(&self, dir: &Path) -> Result<Arc<Database>> {
         match Database::open(dir, self) {
-            // The owner of a shared folder has to write for its guests.
+            // The owner of a shared folder has to write for its local clients.
             Err(full) if full.code() == Code::StorageFull && self.guest_server.is_none() => {
                 let reading = Options { read_only: true, is_full: true, ..self.clone() };
                 Database::open(dir, &reading).map_err(|error| match error.code() {

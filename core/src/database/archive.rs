@@ -62,7 +62,7 @@ impl ArchiveInfo {
         }))
     }
 
-    /// Like [`ArchiveInfo::of`], for a description, which a damaged collection needs too.
+    /// Like [`ArchiveInfo::of`], but stores an error in `problem`, so that a damaged collection can be described.
     pub(crate) fn or_problem(view: &View) -> Option<ArchiveInfo> {
         ArchiveInfo::of(view).unwrap_or_else(|error| {
             let until = Timestamp::from_micros(0).to_string();
@@ -72,14 +72,14 @@ impl ArchiveInfo {
 }
 
 impl Options {
-    /// Where closed segments move, and when (default: as the file `archive.toml` in the folder of the database says). This needs
-    /// options from `blockdb_storage::options`, which can open buckets and folders.
+    /// Where closed segments move, and when (default: as the file `archive.toml` in the folder of the database says).
+    /// This needs options from `blockdb_storage::options`, which can open buckets and folders.
     pub fn archive(mut self, settings: ArchiveSettings) -> Self {
         self.archive = Some(settings);
         self
     }
 
-    /// Opens the places of archives with `stores`, unless these options have others.
+    /// Opens the object stores of archives with `stores`, unless these options have others.
     #[doc(hidden)]
     pub fn archive_stores(mut self, stores: Arc<dyn Stores>) -> Self {
         self.stores.get_or_insert(stores);
@@ -169,8 +169,8 @@ impl ArchiveManager<'_> {
                 || self.shard.has_archived())
     }
 
-    /// Moves all segments that are due to the archive, or back from it, and completes purges and encryptions there. An open database does the same
-    /// in the background. `progress` is called after each segment.
+    /// Moves all segments that are due to the archive, or back from it, and completes purges and encryptions there. An
+    /// open database does the same in the background. `progress` is called after each segment.
     pub fn move_due(&self, progress: &mut dyn FnMut()) -> Result<()> {
         self.scope.check_writable()?;
         let shard = self.shard;

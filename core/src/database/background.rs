@@ -1,6 +1,7 @@
-//! The threads of an open database. Each runs its part of the table of jobs (`shard/background/jobs.rs`). They hold a reference to
-//! the shard but not to the database, so dropping the last handle still closes the database. Without an archive, no thread wakes up
-//! while no work is pending. Databases can also share their sealer and table workers (`crew.rs`).
+//! The threads of an open database. Each runs its part of the table of jobs (`shard/background/jobs.rs`). They hold a
+//! reference to the shard but not to the database, so dropping the last handle still closes the database. Without an
+//! archive, no thread wakes up while no work is pending. Databases can also share their sealer and table workers
+//! (`worker_pool.rs`).
 
 mod crew;
 
@@ -24,7 +25,8 @@ use crew::Membership;
 
 /// While one syncs a file, the other can work. A database in memory has only one.
 const TABLE_WORKERS: usize = 2;
-/// Delay before an interrupted encryption continues. It lists all files again, and may run the program with the master key.
+/// Delay before an interrupted encryption continues. It lists all files again, and may run the program with the master
+/// key.
 const ENCRYPTION_RETRY: Duration = Duration::from_secs(10);
 /// Interval at which the encryption checks whether the logs have deleted their outdated segments.
 const SEGMENTS_LOOK: Duration = Duration::from_secs(1);
@@ -47,8 +49,8 @@ pub struct Workers {
 }
 
 impl Workers {
-    /// Starts the threads of a shard, or gives it to the threads of `crew`. Returns `unavailable` if the system refuses to
-    /// start one: without it, later calls would wait for work that no thread does.
+    /// Starts the threads of a shard, or adds it to `worker_pool`. Returns `unavailable` if the system refuses to
+    /// start a thread: without it, later calls would wait for work that no thread does.
     pub(crate) fn start(
         shard: &Arc<Shard>,
         durability: Durability,
@@ -68,10 +70,10 @@ impl Workers {
         started.map(|()| workers)
     }
 
-    /// Starts the threads as soon as there is work for them, unless `workers` are stopped before. If a thread cannot be
-    /// started, writes are disabled.
+    /// Starts the threads as soon as there is work for them, unless `workers` are stopped before. If a thread cannot
+    /// be started, writes are disabled.
     pub fn start_later(workers: &Arc<Mutex<Workers>>, shard: &Arc<Shard>, durability: Durability) {
-        // The shard must not keep itself.
+        // Weak references prevent a cycle, because the shard holds the callback.
         let later = Arc::downgrade(workers);
         let of = Arc::downgrade(shard);
         let start = Resumable::new(move || {
@@ -100,8 +102,8 @@ impl Workers {
         self.start_syncer(durability)
     }
 
-    /// Starts the thread that syncs the log at intervals, if the durability needs it. It is never shared, because a delayed
-    /// sync would break the promise of the durability.
+    /// Starts the thread that syncs the log at intervals, if the durability needs it. It is never shared, because a
+    /// delayed sync would break the promise of the durability.
     fn start_syncer(&mut self, durability: Durability) -> Result<()> {
         match durability {
             Durability::Interval(_) => self.start_jobs(Thread::Syncer),
@@ -224,8 +226,8 @@ impl Worker {
     /// Encrypts the files of the database. Returns false if this was interrupted and has to continue.
     fn encrypt_files(&self, done: &mut Option<u32>) -> bool {
         let ended = self.step(|shard| match continue_encryption(shard, done) {
-            // For example, the master key cannot be read. Until then, the files stay as they are. The error is not noted as
-            // one of a worker: callers that wait for other work would get it.
+            // For example, the master key cannot be read. Until then, the files stay as they are. The error is not
+            // noted as one of a worker: callers that wait for other work would get it.
             Err(error) if is_interruption(&error) => {
                 *done = None;
                 Ok(false)
@@ -262,8 +264,8 @@ impl Drop for Worker {
     }
 }
 
-/// Notes a panic of the thread of a worker. The worker itself does not: if threads are shared, the caller that closes the
-/// database drops it, and a panic of the caller concerns no worker.
+/// Disables writes if the thread of a worker panics. The `drop` of the worker cannot do this: if threads are shared,
+/// the caller that closes the database drops it, and a panic of the caller concerns no worker.
 struct NotedPanic<'w>(&'w Worker);
 
 impl Drop for NotedPanic<'_> {

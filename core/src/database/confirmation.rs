@@ -1,5 +1,5 @@
-//! Changes of rules that cannot be undone, or that hide protected records. Each is refused with its count until the caller
-//! confirms it.
+//! Changes of rules that cannot be undone, or that hide protected records. Each is refused with its count until the
+//! caller confirms it.
 
 use crate::collection::query::{FieldPath, Filter};
 use crate::collection::{Descriptor, Settings};
@@ -10,8 +10,8 @@ use crate::shard::erasure::postponed::count_due;
 use crate::shard::erasure::retention::Retention;
 use crate::shard::state::View;
 
-/// Checks a minimum age that is raised from `before_days`. Stored settings are not checked, because earlier programs had
-/// no limit.
+/// Checks a minimum age that is raised from `current_days`. Stored settings are not checked, because earlier programs
+/// had no limit.
 pub(super) fn check_minimum(before_days: u64, next: &Settings, is_confirmed: bool) -> Result<()> {
     let days = next.retain_min_days;
     if days > before_days && days > RETAIN_MIN_DAYS_MAX {
@@ -27,7 +27,7 @@ pub(super) fn check_minimum(before_days: u64, next: &Settings, is_confirmed: boo
     Ok(())
 }
 
-/// Fails if the descriptor `next` lets records of `view` expire at once, or hides records under a legal hold.
+/// Fails if the descriptor `proposed` lets records of `view` expire at once, or hides records under a legal hold.
 pub(super) fn check_harmless(view: &View, next: &Descriptor, shard: &Shard) -> Result<()> {
     let before = &*view.descriptor;
     let name = &next.name;
@@ -66,7 +66,8 @@ pub(super) fn check_harmless(view: &View, next: &Descriptor, shard: &Shard) -> R
     }
 }
 
-/// Fails if the settings `next` change how the filter of a legal hold reads times. It could protect fewer records then.
+/// Fails if the settings `proposed` change how the filter of a legal hold reads times. It could protect fewer records
+/// then.
 fn check_event_time(before: &Descriptor, next: &Settings) -> Result<()> {
     let (old, new) = (before.settings.event_time()?, next.event_time()?);
     for hold in before.holds.iter().filter(|_| old != new) {
@@ -81,7 +82,7 @@ fn check_event_time(before: &Descriptor, next: &Settings) -> Result<()> {
     Ok(())
 }
 
-/// The number of held records that count as ended with the settings `next`, and not with the current ones.
+/// The number of held records that count as soft-deleted with the settings `proposed`, and not with the current ones.
 fn newly_hidden(view: &View, next: &Settings, shard: &Shard, now_us: i64) -> Result<u64> {
     let before = &view.descriptor.settings.ended_field;
     let Some(field) = next.ended_field.as_ref().filter(|_| next.ended_field != *before) else {

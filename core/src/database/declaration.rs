@@ -1,8 +1,8 @@
 //! Compares the declaration of a program with an existing collection, and applies what is new.
 //!
-//! Each worker of a program declares its collections when it starts. During a deployment, workers of two versions do so in any
-//! order. A declaration has no version number, but the system collection keeps every earlier descriptor. So a worker whose
-//! schema is among them is an old one, and does not undo what a newer one has changed.
+//! Each worker of a program declares its collections when it starts. During a deployment, workers of two versions do
+//! so in any order. A declaration has no version number, but the system collection keeps every earlier descriptor. So
+//! a worker whose schema is among them is an old one, and does not undo what a newer one has changed.
 //!
 //! | the declared | is | effect |
 //! |---|---|---|
@@ -48,8 +48,8 @@ impl Database {
         Err(Error::because(Reason::DeclarationDiffers, detail))
     }
 
-    /// Gives an existing collection the schema of `options`, and begins to build the indexes that it lacks. Keys and values
-    /// of records that violate the schema are only named with `shows_data`.
+    /// Gives an existing collection the schema of `options`, and begins to build the indexes that it lacks. Keys and
+    /// values of records that violate the schema are only named with `shows_data`.
     pub(crate) fn apply_declaration(
         &self,
         name: &str,
@@ -61,7 +61,8 @@ impl Database {
         options.check_names(&options.settings()?)?;
         let current = || self.shard.snapshot().by_name(name).cloned();
 
-        // Other workers can change the collection meanwhile, so each step compares again when it has its turn.
+        // Other workers can change the collection meanwhile, so each step compares again while it excludes other
+        // changes.
         if let Some(schema) = self.additions(&current()?, options)?.schema {
             let is_new = |view: &View| Ok(self.additions(view, options)?.schema.is_some());
             self.set_schema_if(name, schema, actor, shows_data, &is_new)?;

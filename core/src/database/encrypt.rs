@@ -1,5 +1,5 @@
-//! Encryption of a database that is in use, and the change of its master key. `disk/encryption` does the work for files, and
-//! the log begins a new segment.
+//! Encryption of a database that is in use, and the change of its master key. `disk/encryption` does the work for
+//! files, and the log begins a new segment.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -56,8 +56,8 @@ pub(super) fn awaited_key(shard: &Shard) -> Result<Option<u32>> {
     Ok(keys.filter(|keys| keys.has_outdated_files()).map(|keys| keys.newest().0))
 }
 
-/// One step of the background thread. Returns false while the logs keep outdated segments, because other nodes need them.
-/// `done` is the folder key for which all other work is done.
+/// One step of the background thread. Returns false while the logs keep outdated segments, because other nodes need
+/// them. `completed_key` is the folder key for which all other work is done.
 pub(super) fn continue_encryption(shard: &Shard, done: &mut Option<u32>) -> Result<bool> {
     let awaited = awaited_key(shard)?;
     match shard.env.host.vfs.encryption() {
@@ -70,8 +70,9 @@ pub(super) fn continue_encryption(shard: &Shard, done: &mut Option<u32>) -> Resu
     Ok(awaited_key(shard)?.is_none())
 }
 
-/// Whether the encryption can continue after this error, because each file is either as before or encrypted: the disk was
-/// full, the database is being closed, the master key cannot be read, or the other nodes of a cluster do not answer.
+/// Whether the encryption can continue after this error, because each file is either as before or encrypted: the disk
+/// was full, the database is being closed, the master key cannot be read, or the other nodes of a cluster do not
+/// respond.
 pub(super) fn is_interruption(error: &Error) -> bool {
     let codes = [
         Code::StorageFull,
@@ -91,8 +92,8 @@ fn note_failure(shard: &Shard, error: &Error) {
     }
 }
 
-/// A warning for a program that gives a master key to a database without encryption. Commands and servers find the key in an
-/// environment that can serve several databases.
+/// A warning for a program that gives a master key to a database without encryption. Commands and servers find the key
+/// in an environment that can serve several databases.
 pub(super) fn unused_key(
     options: &super::Options,
     dir: &std::path::Path,
@@ -183,12 +184,12 @@ impl Encryptor<'_> {
         })
     }
 
-    /// Encrypts the database while it is in use. New files are encrypted at once, and then the others are replaced one by one.
-    /// `progress` is called before each of them. After an interruption, the next call continues, and so does the next opening.
-    /// A node of a cluster keeps unencrypted segments of its log as long as other nodes need them.
+    /// Encrypts the database while it is in use. New files are encrypted at once, and then the others are replaced one
+    /// by one. `progress` is called before each of them. After an interruption, the next call continues, and so does
+    /// the next opening. A node of a cluster keeps unencrypted segments of its log as long as other nodes need them.
     ///
-    /// After a change of the master key, this replaces the files that the earlier one can open, and drops their folder keys.
-    /// The objects of an archive come last.
+    /// After a change of the master key, this replaces the files that the earlier one can open, and drops their folder
+    /// keys. The objects of an archive come last.
     pub fn encrypt(&self, progress: &mut dyn FnMut(Progress)) -> Result<EncryptionStatus> {
         self.prepare()?;
         let encrypted = encrypt(self.shard, progress);
@@ -203,8 +204,8 @@ impl Encryptor<'_> {
         self.status()
     }
 
-    /// Begins to encrypt the database, and returns. New files are encrypted from now on. The others follow in the background.
-    /// If the database is closed before that, the next opening continues.
+    /// Begins to encrypt the database, and returns. New files are encrypted from now on. The others follow in the
+    /// background. If the database is closed before that, the next opening continues.
     pub fn begin(&self) -> Result<EncryptionStatus> {
         self.prepare()?;
         let env = &self.shard.env;
@@ -221,7 +222,8 @@ impl Encryptor<'_> {
         self.status()
     }
 
-    /// Checks that the encryption can begin. A database with several groups can get a new key, but it must be encrypted from its start.
+    /// Checks that the encryption can begin. A database with several groups can get a new key, but it must be
+    /// encrypted from its start.
     fn prepare(&self) -> Result<()> {
         self.layer()?;
         self.check_master_key()?;
@@ -237,8 +239,9 @@ impl Encryptor<'_> {
         self.rotate_master_key(self.layer()?.master())
     }
 
-    /// Replaces the master key in one step. Use the new key from the next opening on. Data that is written from now on does not
-    /// open with any earlier key. [`Encryptor::encrypt`] does the same for the existing files. Copies of the folder from before, such as backups, keep the earlier master key.
+    /// Replaces the master key in one step. Use the new key from the next opening on. Data that is written from now on
+    /// does not open with any earlier key. [`Encryptor::encrypt`] does the same for the existing files. Copies of the
+    /// folder from before, such as backups, keep the earlier master key.
     pub fn rotate_master_key(&self, master: MasterKey) -> Result<EncryptionStatus> {
         let encryption = self.layer()?;
         let now = Timestamp::from_micros(self.shard.env.host.clock.wall_us());

@@ -35,7 +35,7 @@ pub(crate) fn take_lock(vfs: &dyn Vfs, dir: &Path, create: bool) -> Result<Box<d
     take_lock_and_tell(vfs, dir, create, "", Participant::Command)
 }
 
-/// [`take_lock`], with `more` in the text for processes that find the folder locked.
+/// [`take_lock`], with `suffix` in the text for processes that find the folder locked.
 fn take_lock_and_tell(
     vfs: &dyn Vfs,
     dir: &Path,
@@ -71,8 +71,8 @@ fn take_lock_and_tell(
                 }
                 _ => "and this needs the folder alone: end that process first",
             };
-            // A process that has just taken the lock, or is about to release it, may not be known. It counts as one that
-            // shares, so that the caller looks again.
+            // A process that has just taken the lock, or is about to release it, may not be known. It counts as one
+            // that shares, so that the caller looks again.
             let reason = match holder.is_empty() || holder.ends_with(SHARES) {
                 true => Reason::FolderShared,
                 false => Reason::FolderNotShared,
@@ -107,7 +107,7 @@ pub(crate) fn wait_for_lock(dir: &Path, options: &Options) -> Result<Box<dyn Vfs
     }
 }
 
-/// The text in the lock file after the id of the process. `guests/terms.rs` reads it.
+/// The text in the lock file after the id of the process. `local_clients/owner_checks.rs` reads it.
 fn announcement(options: &Options) -> String {
     let shares = options.guest_server.is_some();
     let mut text = String::new();

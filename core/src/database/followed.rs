@@ -1,5 +1,6 @@
-//! Gives a collection to its follower, and finds what its history covers. The journal has the beginning, the migrations and the time
-//! that the follower has reached. The gaps are a record of the collection itself.
+//! Change data capture from PostgreSQL. Assigns a collection to the *follower* that copies a table into it, and finds
+//! the times that its history covers. The *journal* is a collection of the follower. It has the beginning, the
+//! migrations and the time that the follower has reached. The gaps are a record of the followed collection itself.
 
 use crate::collection::Descriptor;
 use crate::collection::query::Warning;
@@ -20,7 +21,8 @@ use crate::shard::state::View;
 use crate::shard::two_phase::Reach;
 
 impl Database {
-    /// Lets only the follower with this `journal` write to the collection, for ever. A leaf tells auditors from where this holds.
+    /// Lets only the follower with this `journal` write to the collection, for ever. A leaf tells auditors from where
+    /// this holds.
     pub fn claim(&self, name: &str, journal: &str, actor: &Actor) -> Result<()> {
         self.check_writable()?;
         refuse_system(name, "followed")?;
@@ -73,8 +75,8 @@ impl Database {
         self.scope().coverage(name)
     }
 
-    /// The warnings about the states from `first` to `last`. `None` means the beginning of the history, and the present. They hold
-    /// for each read that begins after this call.
+    /// The warnings about the states from `first` to `last`. `None` means the beginning of the history, and the
+    /// present. They hold for each read that begins after this call.
     pub fn coverage_warnings(
         &self,
         name: &str,
@@ -175,7 +177,8 @@ fn document(view: &View, key: &str) -> Result<Option<Document>> {
     Ok(view.get(key.as_bytes(), None)?.and_then(|leaf| leaf.record_document()))
 }
 
-/// The time that a `position` has reached. That of an earlier follower does not count, because it does not record which tables it has left.
+/// The time that a `position` has reached. That of an earlier follower does not count, because it does not record
+/// which tables it has left.
 fn reached(position: Option<Document>) -> Result<Option<Timestamp>> {
     let Some(position) = position else { return Ok(None) };
     let counts = position.get("has_coverage")? == Some(true.into());

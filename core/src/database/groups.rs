@@ -1,8 +1,10 @@
-//! The groups of a database. Group 0 is the database itself. Each other group is a shard in the folder `groups/<number>`, which
-//! has the layout of a database, a log and locks of its own, and a system collection with its own id.
+//! The groups of a database. Group 0 is the database itself. Each other group is a shard in the folder
+//! `groups/<number>`, which has the layout of a database, a log and locks of its own, and a system collection with its
+//! own id.
 //!
-//! All groups sign with the keys of group 0, and the origins of their logs begin with its name. So a receipt does not depend on
-//! the group of its collection. Names of collections are unique over all groups. All groups share memory and worker threads.
+//! All groups sign with the keys of group 0, and the origins of their logs begin with its name. So a receipt does not
+//! depend on the group of its collection. Names of collections are unique over all groups. All groups share memory and
+//! worker threads.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -43,7 +45,7 @@ pub(super) struct Groups {
     options: Option<Options>,
     /// The open groups except group 0.
     open: Mutex<BTreeMap<u32, Arc<Database>>>,
-    /// The shards of the other groups. On a node of a cluster, the server opens them, so `open` does not have them.
+    /// The shards of the other groups. On a node of a cluster, the server opens them, so `open_groups` does not have them.
     shards: Mutex<Vec<Weak<Shard>>>,
     /// Held while a collection gets its name, because names are unique over all groups.
     pub(super) naming: Mutex<()>,
@@ -61,7 +63,7 @@ pub(crate) struct Parent {
 }
 
 impl Parent {
-    /// Notes the shard of another group that was opened.
+    /// Records the shard of another group that was opened.
     pub fn note_shard(&self, shard: &Arc<Shard>) {
         if let Some(groups) = self.groups.upgrade() {
             let mut shards = groups.shards.lock();
@@ -70,13 +72,13 @@ impl Parent {
         }
     }
 
-    /// The place of group `number`, as its restart point stores it.
+    /// The identity of group `number`, as its restart point stores it.
     pub fn part(&self, number: u32) -> PartOf {
         PartOf { database_id: self.shard.env.database_id, group: number }
     }
 
-    /// The number of earlier logs that the system collection of group 0 had when group `number` was added. The other groups of a
-    /// restored database must not use the origins of the original either.
+    /// The number of earlier logs that the system collection of group 0 had when group `number` was added. The other
+    /// groups of a restored database must not use the origins of the original either.
     pub fn predecessors(&self, number: u32) -> Result<u64> {
         let state = self.shard.snapshot();
         let system = &state.collections[&state.system];
@@ -106,7 +108,7 @@ impl Parent {
     }
 }
 
-/// Checks that a folder is opened as the group that it is. `part` is what the options ask for.
+/// Checks that a folder is opened as the group that it is. `expected` is from the options.
 pub(super) fn check_part(dir: &Path, found: Option<PartOf>, part: Option<PartOf>) -> Result<()> {
     if found == part {
         return Ok(());
@@ -217,7 +219,8 @@ impl Database {
         Ok(options)
     }
 
-    /// Creates group `number`, which must not be 0, unless it exists. Earlier programs refuse a database with several groups.
+    /// Creates group `number`, which must not be 0, unless it exists. Earlier programs refuse a database with several
+    /// groups.
     #[doc(hidden)]
     pub fn create_group(&self, number: u32) -> Result<Arc<Database>> {
         self.check_writable()?;
@@ -233,8 +236,8 @@ impl Database {
         let act = Act::begin(&self.shard)?;
         let exists = self.groups.open.lock().contains_key(&number);
         if !exists {
-            // The group exists as soon as the restart point names it. After a crash before that, the next attempt uses the
-            // folder, which has no collections yet.
+            // The group exists as soon as the restart point names it. After a crash before that, the next attempt uses
+            // the folder, which has no collections yet.
             let group = self.open_group(number, true)?;
             self.shard.sealer.add_group(&self.shard.env, number)?;
             self.groups.open.lock().insert(number, group);

@@ -1,15 +1,16 @@
-//! Other processes that use the folder of a database. The process that has the folder open is its *owner*. The others are its
-//! *guests*: the owner serves them over the socket in the folder. When the owner ends, a guest becomes the next one
-//! (`api/db/shared_folder.rs`).
+//! Other processes that use the folder of a database. The process that has the folder open is its *owner*. The others
+//! are its *local clients*: the owner serves them over the socket in the folder. When the owner ends, a local client
+//! becomes the next one (`api/db/shared_folder.rs`).
 //!
-//! The system lets those users connect who can open the folder for writing. If the database is encrypted, both sides also prove
-//! that they have its keys. Otherwise somebody without them could read the database through the owner, or serve the guests
-//! and read what they write. On Windows every user can connect, and both sides prove that they have the secret of the socket.
+//! The system lets those users connect who can open the folder for writing. If the database is encrypted, both sides
+//! also prove that they have its keys. Otherwise somebody without them could read the database through the owner, or
+//! serve the local clients and read what they write. On Windows every user can connect, and both sides prove that they
+//! have the secret of the socket.
 //!
 //! ```text
-//!   owner ── challenge: a random number ──▶ guest
-//!   owner ◀── proof: a stamp of the challenge ── guest
-//!   owner ── welcome: a stamp of the proof ──▶ guest
+//!   owner ── challenge: a random number ──▶ client
+//!   owner ◀── response: an authentication tag of the challenge ── client
+//!   owner ── an authentication tag of the response ──▶ client
 //! ```
 //!
 //! Both numbers are new each time, so recorded messages are useless.
@@ -31,7 +32,8 @@ use crate::disk::encryption::key::{Cipher, DataKey, NONCE_BYTES, Secret, TAG_BYT
 use crate::error::{Error, Result};
 use crate::host::Random;
 
-/// The texts that stamps of a guest and of the owner belong to. No file of a database is bound to them.
+/// The contexts that separate the authentication tags of a client from those of the owner. No file of a database uses
+/// them.
 const GUEST: &[u8] = b"guest of this database";
 const OWNER: &[u8] = b"owner of this database";
 
@@ -39,27 +41,28 @@ const OWNER: &[u8] = b"owner of this database";
 pub type Challenge = [u8; 16];
 /// Shows that a process has a key: a nonce and a tag. All bytes are zero if no key is needed.
 pub type Stamp = [u8; NONCE_BYTES + TAG_BYTES];
-/// The answer of a guest: the number of a key, and a [`Stamp`] of the challenge with this key.
+/// The response of a client: the number of a key, and an [`AuthTag`] of the challenge with this key.
 pub type Proof = [u8; 4 + NONCE_BYTES + TAG_BYTES];
 
 /// The kinds of processes that share a folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Participant {
-    /// A program that uses the library. It serves guests as soon as it is the owner.
+    /// A program that uses the library. It serves local clients as soon as it is the owner.
     Program,
-    /// A command. It accepts the durability of any owner. Most commands are short, so it serves guests only after
-    /// `Options::serve_guests`.
+    /// A command. It accepts the durability of any owner. Most commands are short, so it serves local clients only
+    /// after `Options::serve_guests`.
     Command,
-    /// A server. It needs the database in its own process, so it is never a guest. It serves guests after
-    /// `Options::serve_guests`.
+    /// A server. It needs the database in its own process, so it is never a local client. It serves local clients
+    /// after `Options::serve_guests`.
     Server {
-        /// Whether its clients need tokens. Guests need none, so only the user of the lock file can connect then.
+        /// Whether its clients need tokens. Local clients need none, so only the user of the lock file can connect
+        /// then.
         has_tokens: bool,
     },
 }
 
-/// Serves a database to other processes of this machine. The engine has no server, so the crate `blockdb-server` implements
-/// this.
+/// Serves a database to other processes of this machine. The engine has no server, so the crate `blockdb-server`
+/// implements this.
 pub trait GuestServer: Debug + Send + Sync {
     /// Starts to serve `database` on `socket`. Dropping the result stops the server after its running calls.
     fn start(
@@ -70,7 +73,7 @@ pub trait GuestServer: Debug + Send + Sync {
     ) -> Result<Box<dyn Debug + Send>>;
 }
 
-/// The running server for guests.
+/// The running server for local clients.
 #[derive(Debug)]
 pub(super) struct Serving {
     /// The folder with the socket, which `drop` removes.
@@ -81,14 +84,14 @@ pub(super) struct Serving {
 
 impl Drop for Serving {
     fn drop(&mut self) {
-        // Guests now wait for the next owner. If the socket cannot be removed, they are refused and wait too.
+        // Local clients now wait for the next owner. If the socket cannot be removed, they are refused and wait too.
         let _ = connections::remove(&self.dir);
     }
 }
 
 impl Database {
-    /// Serves guests until the last handle of this process is closed. Does nothing if they are served already. `dir` is the
-    /// absolute path of the database.
+    /// Serves local clients until the last handle of this process is closed. Does nothing if they are served already.
+    /// `dir` is the absolute path of the database.
     pub fn serve_guests(
         &self,
         dir: &Path,
@@ -109,19 +112,20 @@ impl Database {
         Ok(())
     }
 
-    /// A new challenge for a guest.
+    /// A new challenge for a local client.
     pub fn challenge(&self) -> Challenge {
         self.shard.env.host.random.array()
     }
 
-    /// Answers the proof of a guest that has got this challenge. `None` if the guest could not open the folder itself.
+    /// Checks the response of a client to this challenge, and returns the tag of the owner. `None` if the client could
+    /// not open the folder itself.
     pub fn welcome(&self, challenge: &Challenge, proof: &Proof) -> Result<Option<Stamp>> {
         let env = &self.shard.env;
         let encryption = env.host.vfs.encryption();
         let keys = encryption.map_or(Ok(None), |encryption| encryption.keys(&env.dir))?;
         let secret = self.guest_secret.lock().clone();
         let (number, stamp) = proof.split_first_chunk().expect("a proof begins with a number");
-        // The guest may not know newer keys than the one that it has used.
+        // The local client may not know newer keys than the one that it has used.
         let key = match (&keys, &secret) {
             (Some(keys), _) => keys.key(u32::from_le_bytes(*number)).cloned(),
             (None, Some(secret)) => Some(key_of(secret)),
@@ -133,7 +137,7 @@ impl Database {
     }
 }
 
-/// A process that connects to the owner of a folder.
+/// The client's side of the handshake with the owner of a folder.
 #[derive(Debug)]
 pub struct Guest {
     /// The keys of the folder, if it is encrypted.
@@ -165,7 +169,7 @@ impl Guest {
         self
     }
 
-    /// The key for stamps and its number. `None` if no key is needed.
+    /// The key for authentication tags and its number. `None` if no key is needed.
     fn key(&self) -> Option<(u32, DataKey, &dyn Random)> {
         match (&self.keys, &self.secret) {
             (Some((keys, random)), _) => {
@@ -181,7 +185,7 @@ impl Guest {
         bound(role, received, self.secret.as_ref().map(|(secret, _)| secret))
     }
 
-    /// Answers the challenge of the owner.
+    /// Responds to the challenge of the owner.
     pub fn prove(&self, challenge: &Challenge) -> Proof {
         let mut proof = Proof::default();
         if let Some((number, key, random)) = self.key() {
@@ -191,21 +195,22 @@ impl Guest {
         proof
     }
 
-    /// Whether the process that has answered `proof` with `welcome` has the keys of the folder.
+    /// Whether the process that has sent `owner_tag` for `response` has the keys of the folder.
     pub fn accepts(&self, proof: &Proof, welcome: &Stamp) -> bool {
         self.key().is_none_or(|(_, key, _)| is_stamped(&key, &self.bound(OWNER, proof), welcome))
     }
 }
 
-/// The key for stamps in a folder that is not encrypted.
+/// The key for authentication tags in a folder that is not encrypted.
 fn key_of(secret: &Secret) -> DataKey {
     DataKey::new(Cipher::ChaCha20Poly1305, secret)
 }
 
-/// What a stamp is for: `received`, which the other side has sent, and the secret of the socket. `role` says who stamps it.
+/// The data that a tag covers: `received`, which the other side has sent, and the secret of the socket. `role` names
+/// the side that makes the tag.
 fn bound(role: &[u8], received: &[u8], secret: Option<&Secret>) -> Vec<u8> {
     let Some(secret) = secret else { return [role, received].concat() };
-    // The secret itself could be computed from stamps by a process that has the key.
+    // The secret itself could be computed from tags by a process that has the key.
     let key = hmac::Key::new(hmac::HMAC_SHA256, secret.bytes());
     [role, hmac::sign(&key, received).as_ref()].concat()
 }
@@ -218,7 +223,7 @@ fn stamp_of(key: &DataKey, random: &dyn Random, bound_to: &[u8]) -> Stamp {
     stamp
 }
 
-/// Whether the other side has made this stamp with this key.
+/// Whether the other side has made this tag with this key.
 fn is_stamped(key: &DataKey, bound_to: &[u8], stamp: &[u8]) -> bool {
     let (nonce, tag) = stamp.split_first_chunk().expect("a stamp begins with a nonce");
     key.decrypt(*nonce, bound_to, &mut [], tag)

@@ -13,7 +13,7 @@ use crate::shard::incarnation::Cut;
 
 pub use crate::shard::incarnation::CommonEnd;
 
-/// A connection to the leader of the cluster. Its calls block until the leader has answered.
+/// A connection to the leader of the cluster. Its calls block until the leader has responded.
 pub trait Leader: Debug + Send + Sync {
     /// Stores an event of `user` in the audit log.
     fn note(&self, event: Document, user: Option<&str>) -> Result<()>;

@@ -1,8 +1,8 @@
 //! Databases in memory, for tests. The path `:memory:` opens a new one each time. Only its files are different
 //! ([`MemoryVfs`]), so everything works as on a disk, and a backup goes to a real folder.
 //!
-//! Opening and closing take little time: nothing is synced, worker threads start with the first write, and closing neither
-//! ends blocks nor signs them.
+//! Opening and closing take little time: nothing is synced, worker threads start with the first write, and closing
+//! neither ends blocks nor signs them.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,7 +18,8 @@ use crate::shard::environment::Tuning;
 pub const IN_MEMORY: &str = ":memory:";
 /// The folder of the database. Its parent is also in memory, because creating a database syncs the parent.
 const FOLDER: &str = ":memory:/data";
-/// Maximum memory for caches and buffers. The files are in memory already, and a log that is never replayed can be short.
+/// Maximum memory for caches and buffers. The files are in memory already, and a log that is never replayed can be
+/// short.
 const MEMORY_BYTES_MAX: u64 = 64 << 20;
 
 /// Whether `path` opens a new database in memory.

@@ -11,7 +11,8 @@
 //! are deleted. Opening read-only changes no files.
 //!
 //! Each job on an open database is a type that borrows from the handle: see [`Database::prover`], [`Database::keys`],
-//! [`Database::timestamps`], [`Database::backups`], [`Database::encryptor`], [`Database::archive`] and [`Database::eraser`].
+//! [`Database::timestamps`], [`Database::backups`], [`Database::encryptor`], [`Database::archive`] and
+//! [`Database::eraser`].
 
 pub mod admin;
 mod app;
@@ -85,8 +86,11 @@ pub struct Database {
     pub(crate) locks: LockManager,
     /// The result of opening.
     pub recovery: RecoveryReport,
+    /// The background threads. The mutex is held while they are started or stopped.
     pub(crate) workers: Arc<Mutex<Workers>>,
+    /// The signing keys, which all groups share.
     keyring: proofs::keyring::SharedKeyring,
+    /// The lock of the folder. `None` for a read-only database, and after the last handle is closed.
     lock: Arc<Mutex<Option<Box<dyn VfsLock>>>>,
     /// Number of handles of this database that are not closed. The last one closes the folder.
     handles: Arc<Mutex<usize>>,
@@ -94,23 +98,25 @@ pub struct Database {
     pub(crate) closing: Arc<Mutex<()>>,
     /// Whether it is read-only because the disk was full when an app opened it.
     is_full: bool,
-    /// Whether this handle belongs to the server for guests. It is not counted, and closing it does not close the folder.
+    /// Whether this handle belongs to the server for local clients. It is not counted, and closing it does not close
+    /// the folder.
     is_lent: bool,
     /// Whether a command has opened it. Commands that only read make no columns, so one that writes completes them.
     is_of_command: bool,
     /// The server for other processes that use the folder.
     serving: Arc<Mutex<Option<guests::Serving>>>,
-    /// What guests must have, if every user can connect to the server for them.
+    /// The secret that local clients must have, if every user can connect to their socket.
     guest_secret: Arc<Mutex<Option<Secret>>>,
     /// Whether this handle was closed.
     closed: AtomicBool,
     /// The options, if the database was opened read-only. Such a handle shows one state of the
-    /// folder until [`Database::open_again`] is called.
+    /// folder until [`Database::reopen`] is called.
     reopening: Option<Options>,
     /// The options, until the log of the Raft group has been applied.
     unfinished: Arc<Mutex<Option<Options>>>,
     /// The connection to the leader of the cluster.
     pub leader: leader::LeaderLink,
+    /// The scheduled and the running backups.
     backup_activity: Arc<backup::BackupActivity>,
     /// The size of the audit events of each tenant.
     pub(crate) audit_bytes: Arc<Spent>,
@@ -182,7 +188,7 @@ impl Database {
         Some(self.another(false))
     }
 
-    /// With `is_lent`, the handle is for the server that is stopped before the folder is closed.
+    /// With `is_server_handle`, the handle is for the server that is stopped before the folder is closed.
     fn another(&self, is_lent: bool) -> Arc<Database> {
         Arc::new(Database {
             shard: self.shard.clone(),
@@ -215,7 +221,8 @@ impl Database {
         *self.handles.lock() > 0
     }
 
-    /// Whether clients continue with another process or node when this one ends. It does not know their open transactions.
+    /// Whether clients continue with another process or node when this one ends. It does not know their open
+    /// transactions.
     pub fn has_successors(&self) -> bool {
         self.is_lent || self.shard.is_replica()
     }
@@ -230,8 +237,8 @@ impl Database {
         Ok(report)
     }
 
-    /// Notes that this node of a cluster has applied an entry that a leader has confirmed as the newest one since the
-    /// node started. From now on, a file that is newer than the log is a fault.
+    /// Records that this node of a cluster has applied an entry that a leader has confirmed as the newest one since
+    /// the node started. From now on, a file that is newer than the log is a fault.
     #[doc(hidden)]
     pub fn note_current(&self) {
         self.shard.opening.note_current();
@@ -248,15 +255,18 @@ impl Database {
     /// Starts normal operation.
     fn begin_work(&self, options: &Options) -> Result<()> {
         assert!(!self.shard.opening.is_running(), "work begins after the replay of the log");
+        // Complete the work that a restore or a crash has left.
         begin_incarnation(&self.shard)?;
         self.archive().note_identity();
         self.shard.rendering.render_at_opening(self.shard.context())?;
-        // This looks for lost notes. A purge makes a restart point, after which all notes count as durable.
+        // This looks for lost checkpoint files. A purge makes a restart point, after which all of them count as
+        // durable.
         self.shard.signing.note_all_unsigned(&self.shard, self.recovery.created);
         self.shard.purges.finish(&self.shard)?;
         self.shard.removals.complete(&self.shard)?;
         options.later_retention.apply(&self.shard)?;
         self.keys().open(options)?;
+        // Start the background jobs.
         if self.archive().is_used() {
             self.shard.jobs.use_archive(&self.shard);
         }
@@ -308,8 +318,8 @@ impl Database {
         self.scope().check_writable()
     }
 
-    /// Ends all calls that wait for locks or for an index, with `closed`. A server does this before it waits for running
-    /// calls, because the locks may belong to clients that can no longer release them.
+    /// Ends all calls that wait for locks or for an index, with `closed`. A server does this before it waits for
+    /// running calls, because the locks may belong to clients that can no longer release them.
     pub fn end_waits(&self) {
         self.locks.end_waits();
         self.shard.env.progress.notify();
@@ -352,13 +362,13 @@ impl Database {
                 }
             };
         }
-        // Guests use the database until here.
+        // Local clients use the database until here.
         let serving = self.serving.lock().take();
         drop(serving);
         self.end_waits();
         let groups = self.groups.close(completely);
-        // A short run would otherwise end before the background thread has looked for expired records. In a cluster, the
-        // next leader continues the expiry.
+        // A short run would otherwise end before the background thread has looked for expired records. In a cluster,
+        // the next leader continues the expiry.
         let env = &self.shard.env;
         let expires = !env.read_only && !env.is_in_memory && !self.shard.is_replica();
         let expired = if expires { self.shard.run_expiry() } else { Ok(()) };

@@ -52,7 +52,8 @@ impl Database {
         self.set_schema_if(name, source, actor, shows_data, &|_| Ok(true))
     }
 
-    /// [`Database::set_schema`], unless `is_wanted` returns false when no other change of the collection can come between.
+    /// [`Database::set_schema`], unless `should_set` returns false when no other change of the collection can come
+    /// between.
     pub(super) fn set_schema_if(
         &self,
         name: &str,
@@ -88,6 +89,7 @@ impl Database {
             check(&view, 0, &changes)?;
             seen_seq = view.end_seq;
         }
+        // Exclude other administrative operations, and check the records that have arrived since.
         let act = Act::requested(&self.shard, actor)?;
         let view = self.shard.snapshot().by_name(name)?.clone();
         let old = view.descriptor.schema.as_ref();
@@ -102,6 +104,7 @@ impl Database {
             let from_seq = if view.collection.id == id { seen_seq } else { 0 };
             check(&view, from_seq, &changes)?;
         }
+        // Block writers, check the last records, and log the schema.
         let seen_seq = view.end_seq;
         let _gate = view.collection.gate.write();
         self.shard.readers().refuse_prepared(view.collection.id, name)?;

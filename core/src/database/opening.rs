@@ -156,7 +156,7 @@ pub(super) fn clock_changed(ahead_ms: i64) -> Option<String> {
     })
 }
 
-/// A warning if records expire `doubt_ms` late, because the clock is doubted.
+/// A warning if records expire `untrusted_ms` late, because a jump of the clock is not trusted.
 pub fn clock_doubt(doubt_ms: u64) -> Option<String> {
     let doubt_ms = i64::try_from(doubt_ms).unwrap_or(i64::MAX);
     (doubt_ms > CLOCK_IDLE_MS_MAX).then(|| {

@@ -24,6 +24,7 @@ use crate::shard::repair::rebuild::RepairScope;
 pub struct Options {
     pub(crate) create: bool,
     pub(crate) read_only: bool,
+    /// The collections whose derived files the opening rebuilds. `None` for a normal opening.
     pub(crate) repair: Option<RepairScope>,
     pub(crate) durability: Durability,
     pub(crate) tuning: Tuning,
@@ -31,7 +32,9 @@ pub struct Options {
     pub(crate) log_name: Option<String>,
     pub(crate) keys: KeySource,
     pub(crate) verifier_key: Option<String>,
+    /// The file in which verified calls remember the last checkpoint of each log.
     pub(crate) state: Option<PathBuf>,
+    /// How long to wait for the lock of the folder.
     pub(crate) wait_ms: u64,
     pub(crate) seals_each_write: bool,
     /// Whether the database is opened as a node of a cluster.
@@ -51,13 +54,13 @@ pub struct Options {
     pub(crate) restored_nodes: Option<u32>,
     /// The settings of the archive. `None` for those in the folder.
     pub(crate) archive: Option<ArchiveSettings>,
-    /// Opens the places of archives.
+    /// Opens the object stores of archives.
     pub(crate) stores: Option<Arc<dyn Stores>>,
     /// Serves other processes that use the folder. `None` if the folder is for this process alone.
     pub(crate) guest_server: Option<Arc<dyn GuestServer>>,
     /// The kind of this process, which decides how it shares a folder.
     pub(crate) participant: Participant,
-    /// Whether an app opens it (`app.rs`).
+    /// Whether an app opens it (`mobile_app.rs`).
     pub(crate) is_of_app: bool,
     /// Whether an app opens it read-only, because the disk is full.
     pub(crate) is_full: bool,
@@ -148,9 +151,9 @@ impl Options {
         }
     }
 
-    /// Lets all databases that are opened with clones of these options share one memory budget, one limit of open files, and
-    /// three worker threads. Clones whose memory is changed later share other resources. The databases should be on one disk:
-    /// a slow one delays the background work of all of them.
+    /// Lets all databases that are opened with clones of these options share one memory budget, one limit of open
+    /// files, and three worker threads. Clones whose memory is changed later share other resources. The databases
+    /// should be on one disk: a slow one delays the background work of all of them.
     ///
     /// ```
     /// # let folder = tempfile::tempdir()?;
@@ -177,8 +180,9 @@ impl Options {
         }
     }
 
-    /// The master key of an encrypted database (default: [`MasterKey::of_environment`]). A new database is encrypted if there
-    /// is a key. An existing one stays as it is until `blockdb encrypt`, or [`Db::encrypt`](crate::Db::encrypt), encrypts it.
+    /// The master key of an encrypted database (default: [`MasterKey::of_environment`]). A new database is encrypted
+    /// if there is a key. An existing one stays as it is until `blockdb encrypt`, or
+    /// [`Db::encrypt`](crate::Db::encrypt), encrypts it.
     pub fn master_key(mut self, key: MasterKey) -> Self {
         let files = match self.host.vfs.encryption() {
             Some(encryption) => encryption.files().clone(),
@@ -217,9 +221,9 @@ impl Options {
         self
     }
 
-    /// How long to wait, in milliseconds, while another process has the database open for writing (default 0: fail with
-    /// `locked` at once). In a shared folder, this also limits the wait for a process that does not answer, which is a minute by
-    /// default.
+    /// How long to wait, in milliseconds, while another process has the database open for writing (default 0: fail
+    /// with `locked` at once). In a shared folder, this also limits the wait for a process that does not respond,
+    /// which is a minute by default.
     pub fn wait_ms(mut self, wait_ms: u64) -> Self {
         self.wait_ms = wait_ms;
         self

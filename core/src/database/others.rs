@@ -41,7 +41,7 @@ impl Usage {
 
 /// The connection to all groups of a cluster.
 pub trait OtherGroups: Debug + Send + Sync {
-    /// Writes a backup of all groups except for those in `without`.
+    /// Writes a backup of all groups except for those in `skipped_groups`.
     fn backup(&self, dir: &Path, keep: &Keep, without: &[u32]) -> Result<BackupReport>;
 
     /// Lets the leaders of the groups send a direct backup.
@@ -62,13 +62,14 @@ pub trait OtherGroups: Debug + Send + Sync {
     /// Lets the leader of group 0 log a time stamp of the collection `id`.
     fn record_timestamp(&self, id: CollectionId, stamp: KeptStamp) -> Result<()>;
 
-    /// Asks all nodes whether they have removed the documents that `group` has erased from these collections, up to its entry
-    /// `applied`. Waits for some seconds. Returns the nodes that have not confirmed it.
+    /// Asks all nodes whether they have removed the documents that `group` has erased from these collections, up to
+    /// its entry `applied_index`. Waits for some seconds. Returns the nodes that have not confirmed it.
     fn unconfirmed_nodes(&self, group: u32, applied: u64, ids: &[CollectionId])
     -> Result<Vec<u64>>;
 
-    /// Asks all nodes which shelves of the archive they use or can use. With `checks`, the leader of each group instead reads the objects
-    /// of its stubs, and mends them if the value is true. Fails if a node or a replica does not answer.
+    /// Requests from all nodes the archive prefixes that they use or can use. If `verify_and_repair` is `Some`, the
+    /// leader of each group instead reads the objects of its stubs, and repairs them if the value is true. Fails if a
+    /// node or a replica does not respond.
     fn archive_uses(&self, checks: Option<bool>) -> Result<Uses>;
 }
 

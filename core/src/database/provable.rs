@@ -1,5 +1,5 @@
-//! Gives an index a map, so that its answers can be proven. All stored revisions must fit into the map, and later ones that do not
-//! are refused.
+//! Gives an index a map, so that its answers can be proven. All stored revisions must fit into the map, and later ones
+//! that do not are refused.
 
 use crate::collection::Descriptor;
 use crate::collection::index::IndexDescriptor;
@@ -29,7 +29,8 @@ impl Database {
         self.check_writable()?;
         refuse_system(name, "made provable")?;
         let mut seen = None;
-        // The first pass lets writes and other administrative operations continue. The last one reads what has arrived meanwhile.
+        // The first pass lets writes and other administrative operations continue. The last one reads what has arrived
+        // meanwhile.
         let view = self.shard.snapshot().by_name(name)?.clone();
         if check_records(&view, index_name, sum, &mut seen)?.is_some() {
             let act = Act::begin(&self.shard)?.by(actor);
@@ -53,8 +54,8 @@ impl Database {
     }
 }
 
-/// Checks the records of `view`, except those that an earlier call has `seen`. Returns the changed index, or `None` if it is
-/// provable with this sum already.
+/// Checks the records of `view`, except those that `last_check` has covered. Returns the changed index, or `None` if
+/// it is provable with this sum already.
 fn check_records(
     view: &View,
     index_name: &str,

@@ -53,12 +53,13 @@ pub(super) struct Opened {
     pub shard: Arc<Shard>,
     pub lock: Option<Box<dyn VfsLock>>,
     pub report: RecoveryReport,
-    /// What this database shares with others.
+    /// The threads and resources that this database shares with others.
     pub crew: Option<Arc<Crew>>,
 }
 
 /// Opens the database in `dir`.
 pub(super) fn open(dir: &Path, options: &Options) -> Result<Opened> {
+    // Lock the folder, and read its restart point, or create the database.
     let vfs = &*options.host.vfs;
     let mut report = RecoveryReport::default();
     let (lock, beside_writer) = match options.read_only {
@@ -79,6 +80,7 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<Opened> {
             create(dir, options, part)?
         }
     };
+    // Refuse options that do not fit the folder, and decide what has to be rebuilt.
     check_part(dir, restart.part_of, part)?;
     report.clean = restart.clean;
     let is_member = restart.member.is_some();
@@ -98,12 +100,14 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<Opened> {
             Some(options.repair.clone().filter(|it| *it == RepairScope::All).unwrap_or(restored))
         }
     };
+    // After a crash, make the names of files durable before recovery relies on them.
     let is_closed = !beside_writer && log::ends_at(vfs, &dir.join("log"), restart.log_synced)?;
     // The first node of a cluster keeps the restart point of its last close as a single database while it writes.
     let is_untouched = is_closed && restart.clean && !is_member;
     if !options.read_only && !is_untouched {
         sync_names(vfs, dir)?;
     }
+    // Build the environment and an empty shard.
     let crew = crew_for(options, &restart);
     let mut env = Environment::new(
         options.host.clone(),
@@ -136,6 +140,7 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<Opened> {
         Some(_) => shard.sealer.statistics.remove(&shard.env)?,
         None => shard.sealer.statistics.load(&shard.env)?,
     }
+    // Load the system collection, and then each collection that it describes.
     let predecessors =
         options.parent.as_ref().map_or(Ok(0), |it| it.predecessors(options.group))?;
     shard.register(vec![Descriptor { predecessors, ..system_descriptor(database_id, part) }])?;
@@ -160,6 +165,7 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<Opened> {
         // `finish` does the rest once the log of the group has been applied.
         return Ok(Opened { shard, lock, report, crew });
     }
+    // Replay the log after the restart point, unless another process is writing to it.
     if !beside_writer && is_member {
         replay_group(&shard, &mut report)?;
     } else if !beside_writer {
@@ -185,6 +191,7 @@ pub(super) fn finish(shard: &Shard, report: &mut RecoveryReport) -> Result<()> {
     shard.opening.end();
     let applied = shard.current().applied;
     shard.departed.postpone(applied);
+    // Add the warnings to the report.
     if !env.read_only && !shard.is_replica() && shard.current().groups().is_some() {
         report.warnings.push(
             "this folder has only group 0 of a restored cluster: run `blockdb cluster init` on it, start it, and let the other \
@@ -280,7 +287,7 @@ fn sync_names(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The error for a folder with the file [`COPYING`] and without a restart point.
+/// The error for a folder with the file [`COPY_MARKER_FILE`] and without a restart point.
 fn incomplete_copy(dir: &Path) -> Error {
     Error::invalid(format!(
         "{} has only an incomplete copy of the data of a cluster; start its node again with the same \

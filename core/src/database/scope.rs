@@ -1,4 +1,5 @@
-//! What each job of a database borrows from its handle: whether it is open, and the way to the other groups.
+//! The part of a database handle that its jobs borrow: the shard, whether the handle is open, and access to the other
+//! groups.
 
 use std::sync::Arc;
 
@@ -67,7 +68,7 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// The shard whose system collection contains the signing keys.
+    /// The shard of group 0, whose system collection contains the signing keys.
     pub fn key_shard(self) -> &'a Arc<Shard> {
         self.parent.map_or(self.shard, |parent| &parent.shard)
     }
@@ -102,8 +103,8 @@ impl<'a> Scope<'a> {
         self.all_groups().ok()?.others.lock().clone()
     }
 
-    /// Returns the number of earlier logs that the next collection `name` has in any group. Fails if it exists in another
-    /// group. The caller holds the lock `naming` of `groups`.
+    /// Returns the number of earlier logs that the next collection `name` has in any group. Fails if it exists in
+    /// another group. The caller holds the lock `naming_lock` of `groups`.
     pub fn predecessors(self, groups: &Groups, name: &str) -> Result<u64> {
         let others = groups.open();
         let mut shards = vec![self.key_shard()];

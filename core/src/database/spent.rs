@@ -9,14 +9,15 @@ use crate::document::Document;
 use crate::ledger::Slot;
 use crate::shard::Shard;
 
-/// Maximum number of events that one call reads. After a start, the sum of a long audit log is complete after some calls.
+/// Maximum number of events that one call reads. After a start, the sum of a long audit log is complete after some
+/// calls.
 const READ_MAX: usize = 100_000;
 
 /// Sums the events by tenant. Each node reads them from its own copy of the audit log.
 #[derive(Debug, Default)]
 pub struct Spent(Mutex<Sums>);
 
-/// The sums so far. The mutex of `Spent` is held while further events are read.
+/// The sums so far. The mutex of `AuditUsage` is held while further events are read.
 #[derive(Debug, Default)]
 struct Sums {
     /// The first event that was not read.

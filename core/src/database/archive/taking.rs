@@ -10,7 +10,8 @@ use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 
 impl ArchiveManager<'_> {
-    /// The addresses of the places from which archived segments are read. The place of the settings can have a copy of a shelf.
+    /// The addresses of the object stores from which archived segments are read. The configured store can have a copy
+    /// of a segment.
     fn places_read(&self) -> Result<Vec<String>> {
         let archive = &self.shard.env.archive;
         let mut all = Vec::new();
@@ -33,14 +34,16 @@ impl ArchiveManager<'_> {
         Ok(all)
     }
 
-    /// Takes the places that this database needs, and the former places of the folders that have claimed these.
+    /// Takes over the object stores that this database needs, and the former stores of the folders that have claimed
+    /// these.
     pub(super) fn take_over(&self, report: &mut ArchiveReport) -> Result<()> {
         let archive = &self.shard.env.archive;
         let mut uses = Uses::default();
         self.scope.all_shards().iter().try_for_each(|shard| uses.add_shelves(shard, false))?;
         let mut folders = self.folders()?;
         let inherited = archive.inherited()?;
-        // A copy with its own copy of the objects leaves the place in its stubs to its original.
+        // A copy of the database that has its own objects leaves the store named in its stubs to the original
+        // database.
         let claimed = archive.claimed()?;
         let read = self.places_read()?;
         folders.retain(|(place, _)| {
@@ -77,7 +80,8 @@ impl ArchiveManager<'_> {
         Ok(())
     }
 
-    /// The folder of another copy of this database that a note has called `name`, with its place.
+    /// Finds the archive folder of another copy of this database, with its object store. `name` is from an earlier
+    /// report.
     pub(super) fn given_up(&self, name: &str) -> Result<(Arc<Place>, String)> {
         let mut inherited = self.shard.env.archive.inherited()?.into_iter();
         if let Some(found) = inherited.find(|it| it.place.path(&it.folder).as_os_str() == name) {
@@ -89,7 +93,8 @@ impl ArchiveManager<'_> {
         })
     }
 
-    /// The folders in the place of the settings that belong to the original of this database, or to one that was restored from it.
+    /// The folders in the configured store that belong to the original of this database, or to one that was restored
+    /// from it.
     fn other_copies(&self) -> Result<Vec<(Arc<Place>, String)>> {
         let archive = &self.shard.env.archive;
         let Some(place) = archive.own_place() else { return Ok(Vec::new()) };
@@ -100,7 +105,8 @@ impl ArchiveManager<'_> {
         Ok(others.map(|folder| (place.clone(), folder)).collect())
     }
 
-    /// Names the places of the folder that this one came from. With `accepts`, a loss of their list is named for the last time.
+    /// Reports the object stores of the folder that this one was copied from. With `accepts_loss`, a loss of their
+    /// list is reported for the last time.
     pub(super) fn note_inherited(&self, accepts: bool, report: &mut ArchiveReport) -> Result<()> {
         let archive = &self.shard.env.archive;
         for path in archive.inherited()?.iter().map(|it| it.place.path(&it.folder)) {
@@ -119,7 +125,7 @@ impl ArchiveManager<'_> {
         Ok(())
     }
 
-    /// Names the folders of other copies in the place of the settings, except `own`.
+    /// Reports the folders of other copies in the configured store, except `own_folders`.
     pub(super) fn note_other_copies(
         &self,
         own: &[(Arc<Place>, String)],

@@ -1,10 +1,11 @@
 //! Finds and deletes the objects that nothing uses.
 //!
 //! ```text
-//!   list the objects ──▶ read those in the stubs ──▶ ask each replica for its shelves ──▶ delete what was listed and is not used
+//!   list objects ──▶ read those in the stubs ──▶ get each replica's prefixes ──▶ delete listed, unused objects
 //! ```
 //!
-//! The order protects a segment that moves meanwhile: its objects are either not in the list, or its replica names its shelf.
+//! A prefix is the common start of the object names of one segment. The order protects a segment that moves meanwhile:
+//! its objects are either not in the list, or its replica reports its prefix.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -66,11 +67,11 @@ pub struct UnusedObjects {
     pub bytes: u64,
 }
 
-/// The shelves that replicas use, as hashes of their addresses. A collision only keeps an object.
+/// The archive prefixes that replicas use, as hashes of their addresses. A collision only keeps an unused object.
 #[derive(Clone, Debug, Default)]
 pub struct Uses {
     shelves: Vec<u64>,
-    /// The addresses of their places.
+    /// The addresses of their object stores.
     places: Vec<String>,
     /// The number of objects that were read.
     checked: u64,
@@ -78,11 +79,11 @@ pub struct Uses {
 
 fields!(Uses { shelves, places, checked });
 
-/// The objects in one folder of a place.
+/// The objects in one folder of an object store.
 struct Listed {
     place: Arc<Place>,
     folder: String,
-    /// By their shelves. Remains have no length.
+    /// The name and the length of each object. Leftovers of interrupted writes and deletions have no length.
     shelves: BTreeMap<String, Vec<(String, Option<u64>)>>,
 }
 
@@ -102,7 +103,7 @@ fn parent(name: &str) -> &str {
 }
 
 impl Uses {
-    /// Adds the shelves in the stubs of `shard`. With `may_move`, also those to which its local segments would move.
+    /// Adds the prefixes in the stubs of `shard`. With `may_move`, also those to which its local segments would move.
     pub(crate) fn add_shelves(&mut self, shard: &Shard, may_move: bool) -> Result<()> {
         let archive = &shard.env.archive;
         let state = shard.snapshot();
@@ -117,7 +118,7 @@ impl Uses {
                 return Err(Error::new(Code::Unavailable, detail));
             }
             for shelf in view.collection.ledger.shelves()? {
-                // Readers prefer the place of the settings if it has the shelf.
+                // Readers prefer the configured store if it has the prefix.
                 let also = (may_move || shelf.address.is_some()).then_some(own);
                 for address in shelf.address.iter().chain(also) {
                     self.insert(
@@ -130,7 +131,8 @@ impl Uses {
         Ok(())
     }
 
-    /// Reads the objects in the stubs of `shard`, and adds their shelves. With `mends`, an older generation replaces a lost one.
+    /// Reads the objects in the stubs of `shard`, and adds their prefixes. With `repairs`, an older generation
+    /// replaces a lost one.
     pub(crate) fn add_checked(&mut self, shard: &Shard, mends: bool) -> Result<()> {
         let state = shard.snapshot();
         let cancel = || supervision::check_rights().and_then(|()| shard.env.check_not_stopping());
@@ -146,7 +148,7 @@ impl Uses {
         Ok(())
     }
 
-    /// Adds those of other replicas.
+    /// Adds the usage of other replicas.
     #[cfg(all(feature = "cluster", feature = "client"))]
     pub(crate) fn add(&mut self, other: Uses) {
         self.shelves.extend(other.shelves);
@@ -183,7 +185,8 @@ impl Listed {
         for entry in objects.chain(remains) {
             shelves.entry(parent(&entry.0).to_owned()).or_default().push(entry);
         }
-        // A shelf is in the folder of a collection, and its name begins with a position. Another database may have its place here too.
+        // A prefix is in the folder of a collection, and its name begins with a position. Another database may have
+        // its archive here too.
         let has_position = |shelf: &str| {
             shelf
                 .rsplit('/')
@@ -195,7 +198,8 @@ impl Listed {
         Ok(Listed { place: place.clone(), folder: folder.to_owned(), shelves })
     }
 
-    /// Keeps only the unused objects. On a used shelf, something is unused only if the objects in its stub were read.
+    /// Keeps only the unused objects. Under a used prefix, an object is unused only if the objects in its stub were
+    /// read.
     fn keep_unused(&mut self, used: &Uses, checked: &Uses) {
         for (shelf, entries) in &mut self.shelves {
             if checked.contains(&self.place, shelf) {
@@ -237,7 +241,7 @@ impl ArchiveManager<'_> {
     ///
     /// - `precondition_failed`: the database has no archive, or does not own it;
     /// - `corrupt`: a used object is missing or damaged, so nothing is deleted;
-    /// - `unavailable`: the archive or a node does not answer.
+    /// - `unavailable`: the archive or a node does not respond.
     pub fn tend(&self, options: &ArchiveOptions) -> Result<ArchiveReport> {
         self.scope.check_writable()?;
         let ArchiveOptions { take_over, folder, clean, confirm } = options;
@@ -317,7 +321,7 @@ impl ArchiveManager<'_> {
             }
         };
         let checked = uses(true).map_err(|error| error.note("nothing was deleted"))?;
-        // The nodes of a cluster name the shelves to which they can move. A single database does not move.
+        // The nodes of a cluster report the prefixes to which they can move segments. A single database stops moving.
         let _stopped: Vec<_> = shards
             .iter()
             .filter(|it| !it.is_replica())
@@ -356,7 +360,8 @@ impl ArchiveManager<'_> {
                 }
                 Ok(listed) => listed,
             };
-            // A place can have got another address, for example by a link. Its objects must not count as unused under one of them.
+            // An object store can have a second address, for example by a link. Its objects must not count as unused
+            // under one of them.
             let mut others = used
                 .places
                 .iter()

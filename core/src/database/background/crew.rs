@@ -1,5 +1,6 @@
-//! One sealer and two table workers that several databases share. Each thread does one round of work for a database, and then
-//! looks for the next one with work. A database whose writes are disabled, or that is being closed, does not stop the others.
+//! One sealer and two table workers that several databases share. Each thread does one round of work for a database,
+//! and then looks for the next one with work. A database whose writes are disabled, or that is being closed, does not
+//! stop the others.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -18,8 +19,8 @@ use crate::shard::resources::Resources;
 
 const THREADS: [Thread; 3] = [Thread::Sealer, Thread::Tables, Thread::Tables];
 
-/// Worker threads, and the resources of the databases that use them. The threads start with the first database, and end when
-/// this is dropped.
+/// Worker threads, and the resources of the databases that use them. The threads start with the first database, and
+/// end when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Crew {
     shared: Arc<Shared>,
@@ -29,13 +30,13 @@ pub(crate) struct Crew {
 struct Shared {
     /// The memory and the open files of all databases, and the signal that wakes the threads.
     resources: Arc<Resources>,
-    /// Lock order: this mutex, then a post of a member. It is not held during a round.
+    /// Lock order: this mutex, then a slot of a member. It is not held during a round.
     state: Mutex<CrewRoster>,
     /// Notified when a thread has ended a round.
     ended: Condvar,
 }
 
-/// The databases and the threads of a crew, guarded by `Shared::state`.
+/// The databases and the threads of a pool, guarded by `PoolShared::state`.
 #[derive(Debug, Default)]
 struct CrewRoster {
     /// The databases, in the order of their numbers.
@@ -46,17 +47,17 @@ struct CrewRoster {
     threads: Vec<JoinHandle<()>>,
     /// The number of the database for which each thread works.
     busy: [Option<u64>; THREADS.len()],
-    /// Set when the `Crew` is dropped, so that the threads exit.
+    /// Set when the `WorkerPool` is dropped, so that the threads exit.
     is_ending: bool,
 }
 
-/// A database.
+/// A database that uses the pool.
 struct Member {
-    /// Identifies the database in the roster, and gives its position in the round-robin order.
+    /// Identifies the database in the pool, and gives its position in the round-robin order.
     number: u64,
     /// Its signal `work` shows whether the database has new work.
     env: Arc<Environment>,
-    /// One post for each thread. Only this thread locks it, and holds the lock for a whole round.
+    /// One slot for each thread. Only this thread locks it, and holds the lock for a whole round.
     posts: [Mutex<Post>; THREADS.len()],
 }
 
@@ -66,7 +67,7 @@ impl std::fmt::Debug for Member {
     }
 }
 
-/// What one thread knows of one database.
+/// The scheduling state of one thread for one database.
 struct Post {
     /// Runs the rounds, and reports their state to the health checks of the database.
     worker: Worker,
@@ -183,7 +184,7 @@ impl Shared {
         }
     }
 
-    /// Chooses the next database with work after the one with the number `last`, so that each has its turn.
+    /// Chooses the next database with work after `last_member`, in round-robin order.
     fn next(&self, thread: usize, last: u64) -> Task {
         let mut state = self.state.lock();
         if state.is_ending {

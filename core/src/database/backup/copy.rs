@@ -36,14 +36,14 @@ pub(crate) struct Copy {
     segment_bytes: u64,
 }
 
-/// What a copy gets of the archived segments of its source.
+/// How a copy treats the archived segments of its source.
 #[derive(Clone, Copy)]
 pub(crate) enum Archived<'a> {
-    /// Their stubs.
+    /// It copies only their stubs.
     Referred,
-    /// Their blocks. It moves each segment to an archive of its own as soon as this is due.
+    /// It copies their blocks, and moves each segment to an archive of its own as soon as the callback returns true.
     Sent(&'a Destination, &'a dyn Fn(&OldestLocal) -> Result<bool>),
-    /// Their blocks.
+    /// It copies their blocks, and keeps them on the local disk.
     Copied,
 }
 
@@ -145,7 +145,8 @@ impl Copy {
         Ok(Copied { end, blocks: end.blocks - start.blocks, bytes })
     }
 
-    /// Replaces the ledger of `id` by a copy of the files of `source`, of which parts are lost. See [`Ledger::salvage`].
+    /// Replaces the ledger of `id` by a copy of the files of `source`, of which parts are lost. See
+    /// [`Ledger::salvage`].
     pub fn salvage(
         &self,
         id: CollectionId,
@@ -187,8 +188,8 @@ impl Copy {
             .any(|it| !it.is_repaired && it.file.starts_with(self.folder(id)))
     }
 
-    /// Erases the documents of the records `due`, which were copied before their erasure. Returns the new end of the
-    /// ledger, or `corrupt` if one of their segments is damaged.
+    /// Erases the documents of the records `erased_seqs`, which were copied before their erasure. Returns the new end
+    /// of the ledger, or `corrupt` if one of their segments is damaged.
     pub fn erase(
         &self,
         id: CollectionId,
@@ -243,8 +244,8 @@ impl Copy {
     }
 }
 
-/// Adds the archived segments of `source` before `end_seq` to `ledger` as references. Returns the length of the blocks that it had
-/// to copy, and the end of the last reference.
+/// Adds the archived segments of `source` before `end_seq` to `ledger` as references. Returns the length of the blocks
+/// that it had to copy, and the end of the last reference.
 fn refer(ledger: &Ledger, source: &Ledger, end_seq: u64) -> Result<(u64, u64)> {
     let mut bytes = 0;
     let mut referred_seq = 0;
@@ -264,8 +265,9 @@ fn refer(ledger: &Ledger, source: &Ledger, end_seq: u64) -> Result<(u64, u64)> {
     Ok((bytes, referred_seq))
 }
 
-/// Copies the blocks of `source` before `end_seq`, and moves each full segment to `to` if it `is_due`. So the disk needs no more space
-/// than that of the original. Returns the length of the blocks, and the end of those that were moved.
+/// Copies the blocks of `source` before `end_seq`, and moves each full segment to `destination` if it `is_due`. So the
+/// disk needs no more space than that of the original. Returns the length of the blocks, and the end of those that
+/// were moved.
 fn pass_on(
     ledger: &Ledger,
     source: &Ledger,
@@ -309,7 +311,7 @@ pub(in crate::database) fn take_folder<T>(
     Ok((lock, found))
 }
 
-/// The check of [`take_folder`]. It changes nothing.
+/// The check of [`prepare_folder`]. It changes nothing.
 pub(in crate::database) fn check_folder<T>(
     vfs: &dyn Vfs,
     dir: &Path,

@@ -63,6 +63,7 @@ impl<'a> FolderBackup<'a> {
         report.collections = next.collections.len() as u64;
         report.records = next.collections.values().map(|end| end.records).sum();
 
+        // Store the restart point, and bring the references to archived segments up to date.
         let mut sources = BTreeMap::new();
         for id in next.collections.keys() {
             let source = &cut.state.collections[id].collection.ledger;
@@ -94,7 +95,8 @@ impl<'a> FolderBackup<'a> {
         outcome.map(|()| (BackupReport { referred, ..report }, Pass::stored(has_fetched)))
     }
 
-    /// The restart point for the ledgers of `cut`, which end with `collections`. Copies the last checkpoints of dropped collections.
+    /// The restart point for the ledgers of `snapshot`, which end with `collections`. Copies the last checkpoints of
+    /// dropped collections.
     fn restart_point(
         &self,
         cut: &Cut,
@@ -127,8 +129,8 @@ impl<'a> FolderBackup<'a> {
         Ok(next)
     }
 
-    /// Copies the blocks of one state that the backup lacks, and counts them in `report`. Returns this state, and the ends of
-    /// the copied ledgers.
+    /// Copies the blocks of one state that the backup lacks, and counts them in `report`. Returns this state, and the
+    /// ends of the copied ledgers.
     ///
     /// Documents that are erased meanwhile are missing in the copy. It then needs a later state, because a restored
     /// database must have the erasure of each missing document.
@@ -191,7 +193,7 @@ impl<'a> FolderBackup<'a> {
         Ok(cut)
     }
 
-    /// Whether a collection is purged now, and `cut` may lack the record that says so.
+    /// Whether a collection is purged now, and `snapshot` may lack the record that says so.
     fn is_purged_after(&self, cut: &Cut, id: CollectionId) -> Result<bool> {
         let state = self.shard.snapshot();
         let view = state.collections.get(&id);
@@ -203,8 +205,8 @@ impl<'a> FolderBackup<'a> {
         Ok(newest.is_some_and(|hit| hit.seq >= cut.ends[&state.system]))
     }
 
-    /// Removes the documents of purged collections. A ledger in which this meets damage is deleted, because it may keep some. Returns
-    /// whether there was one.
+    /// Removes the documents of purged collections. A ledger in which this meets damage is deleted, because it may
+    /// keep some. Returns whether there was one.
     fn purge_in_copy(&self, cut: &Cut, next: &mut RestartPoint) -> Result<bool> {
         let copy = &self.copy;
         let mut has_deleted = false;
@@ -225,8 +227,9 @@ impl<'a> FolderBackup<'a> {
         Ok(has_deleted)
     }
 
-    /// Removes the documents of records from a copy that earlier backups have added, and that were erased since. The inner error is the
-    /// first damage. It must not keep the documents of other collections, and each later run meets it again.
+    /// Removes the documents of records from a copy that earlier backups have added, and that were erased since. The
+    /// inner error is the first damage. It must not keep the documents of other collections, and each later run meets
+    /// it again.
     fn erase_in_copy(&self, cut: &Cut, next: &mut RestartPoint) -> Result<Result<()>> {
         let copy = &self.copy;
         let mut is_changed = false;

@@ -1,4 +1,4 @@
-//! Which earlier states of a database a backup keeps. [`Keep::kept`] is a pure function of their times.
+//! Which earlier states of a database a backup keeps. [`BackupRetention::kept`] is a pure function of their times.
 
 use std::collections::BTreeSet;
 
@@ -8,8 +8,8 @@ use jiff::civil::DateTime;
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 const DAY_US: i64 = 24 * 3600 * 1_000_000;
 
-/// How many earlier states a backup keeps. Each number counts on its own, and a state is kept if one of them includes it.
-/// Days, weeks from Monday and months are those of UTC. Those without a backup do not count.
+/// How many earlier states a backup keeps. Each number counts on its own, and a state is kept if one of them includes
+/// it. Days, weeks from Monday and months are those of UTC. Those without a backup do not count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Keep {
     /// The newest states. The newest one is always kept.
@@ -51,7 +51,7 @@ impl Keep {
         kept
     }
 
-    /// [`Keep::kept`] for a backup that also has partial states. These never displace a complete one.
+    /// [`BackupRetention::kept`] for a backup that also has partial states. These never displace a complete one.
     pub fn kept_with_partial(
         &self,
         complete_us: &BTreeSet<i64>,

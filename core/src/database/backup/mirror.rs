@@ -1,12 +1,12 @@
 //! A backup that is made from the verified leaves of a server, on a machine that has no access to the server's files.
 //!
 //! ```text
-//!   server ──verified leaves──▶ Mirror::put ──whole blocks──▶ ledgers ──▶ finish_keeping: restart point
+//!   server ──verified leaves──▶ append_leaf ──whole blocks──▶ ledgers ──▶ finish_deferring: restart point
 //! ```
 //!
-//! The folder is an ordinary backup ([`crate::database::backup`]), which later calls extend. The restart point is replaced
-//! last, so an interrupted call leaves the previous state valid. With a master key the folder is encrypted, with keys of its
-//! own.
+//! The folder is an ordinary backup ([`crate::database::backup`]), which later calls extend. The restart point is
+//! replaced last, so an interrupted call leaves the previous state valid. With a master key the folder is encrypted,
+//! with keys of its own.
 
 mod kept;
 
@@ -50,10 +50,11 @@ pub struct Mirror {
     source_dir: Option<PathBuf>,
     copy: Copy,
     restart: RestartPoint,
+    /// The logs to which this run has appended.
     growing: BTreeMap<CollectionId, Growing>,
     /// The system collections of further groups that were copied.
     of_groups: BTreeSet<CollectionId>,
-    /// The removals that the folder does not follow yet.
+    /// The erasures and purges that are not yet carried out in this folder.
     kept: BTreeMap<CollectionId, Kept>,
     _lock: Box<dyn VfsLock>,
 }
@@ -68,15 +69,15 @@ struct Growing {
     first_erasure: Option<u64>,
     /// The new records without a document whose erasure leaves have not arrived yet.
     unexplained: Positions,
-    /// Whether one of the new leaves is a statement, or can be one.
+    /// Whether one of the new leaves is a map commitment, or can be one.
     has_statement: bool,
     /// Bytes of the blocks that were added.
     bytes: u64,
 }
 
 impl Mirror {
-    /// Opens the folder `dir`, which is created if it is missing. `database_id` is the id of the server's system collection.
-    /// `options` have the master key. Errors are those of [`super::BackupManager::write`].
+    /// Opens the folder `dir`, which is created if it is missing. `database_id` is the id of the server's system
+    /// collection. `options` have the master key. Errors are those of [`super::BackupManager::write`].
     pub fn open(options: &Options, dir: &Path, database_id: CollectionId) -> Result<Self> {
         let mirror = Mirror::take(
             options.host.clone(),
@@ -93,7 +94,8 @@ impl Mirror {
         Ok(mirror)
     }
 
-    /// Opens a backup of a node of a cluster with several groups. It is encrypted with the keys of the node, like every backup.
+    /// Opens a backup of a node of a cluster with several groups. It is encrypted with the keys of the node, like
+    /// every backup.
     pub fn of_database(database: &Database, dir: &Path) -> Result<Self> {
         let env = &database.shard.env;
         let encryption = env.host.vfs.encryption();
@@ -150,21 +152,21 @@ impl Mirror {
         }
     }
 
-    /// Whether `leaf` shows that the folder has another history of its log: it is at the position of the folder's last leaf,
-    /// which is the header of a block and so covers all earlier ones, but it differs.
+    /// Whether `leaf` shows that the folder has another history of its log: it is at the position of the folder's last
+    /// leaf, which is the header of a block and so covers all earlier ones, but it differs.
     pub fn is_contradicted_by(&self, leaf: &Leaf) -> bool {
         let end = self.restart.collections.get(&CollectionId(leaf.collection));
         end.is_some_and(|end| leaf.seq + 1 == end.end_seq && hash_leaf(&leaf.encode()) != end.head)
     }
 
-    /// Whether the folder has leaves of a log, and the erasure leaf of each missing document among them. A record can be
-    /// erased while the leaves before its erasure are copied.
+    /// Whether the folder has leaves of a log, and the erasure leaf of each missing document among them. A record can
+    /// be erased while the leaves before its erasure are copied.
     pub fn is_whole(&self, id: CollectionId) -> bool {
         self.size(id) > 0 && self.growing.get(&id).is_none_or(|it| it.unexplained.is_empty())
     }
 
-    /// Adds the next leaf of its log. Leaves that the folder already has are ignored. `opening` is the salt and the body;
-    /// `None` for block headers and erased documents.
+    /// Adds the next leaf of its log. Leaves that the folder already has are ignored. `salted_body` is the salt and
+    /// the body; `None` for block headers and erased documents.
     ///
     /// Returns `integrity_violation` if the leaf does not continue the log in the folder.
     pub fn put(&mut self, leaf: &Leaf, opening: Option<([u8; 16], Bytes)>) -> Result<()> {
@@ -205,8 +207,8 @@ impl Mirror {
         Ok(())
     }
 
-    /// Adds an archived segment of the log `id`, unless the folder has a part of it or cannot use references. Returns whether it was
-    /// added. Leaves must follow.
+    /// Adds an archived segment of the log `id`, unless the folder has a part of it or cannot use references. Returns
+    /// whether it was added. Leaves must follow.
     pub(crate) fn put_reference(
         &mut self,
         id: CollectionId,
@@ -245,8 +247,9 @@ impl Mirror {
         })
     }
 
-    /// Audits the new statements of the log `id`, and passes the findings to `report`. Its runs stay in the folder for the next call, and
-    /// erasures reach them. Call this before [`Mirror::finish_keeping`], which removes documents that the statements can need.
+    /// Audits the new map commitments of the log `id`, and passes the findings to `report`. The audit's runs stay in
+    /// the folder for the next call, and erasures reach them. Call this before [`BackupMirror::finish_deferring`],
+    /// which removes documents that the audit can need.
     pub fn audit(
         &self,
         id: CollectionId,
@@ -262,17 +265,18 @@ impl Mirror {
             return Ok(());
         }
         let mut audit = Audit::resume(&growing.ledger, &folder, cancel)?;
-        // In this order. After a crash, a finding is reported again, and not lost.
+        // Report before storing, so that a crash repeats a finding instead of losing it.
         report(audit.run(&|_| true)?)?;
         audit.store()
     }
 
-    /// Notes that `id` is the system collection of another group than 0. It must be copied before [`Mirror::finish_keeping`].
+    /// Records that `id` is the system collection of another group than 0. It must be copied before
+    /// [`BackupMirror::finish_deferring`].
     pub fn note_group(&mut self, id: CollectionId) {
         self.of_groups.insert(id);
     }
 
-    /// The end of [`Mirror::finish_keeping`].
+    /// The end of [`BackupMirror::finish_deferring`].
     fn finish(mut self) -> Result<BackupReport> {
         self.growing.retain(|_, growing| growing.unexplained.is_empty());
         let report = self.sync()?;
@@ -282,8 +286,9 @@ impl Mirror {
         Ok(report)
     }
 
-    /// Replaces the system collections of further groups by the descriptors in them, because a backup has the form of one group.
-    /// Fails if no group has described a collection as its own, because it has moved meanwhile. A restore would delete it.
+    /// Replaces the system collections of further groups by the descriptors in them, because a backup has the form of
+    /// one group. Fails if no group has described a collection as its own, because it has moved meanwhile. A restore
+    /// would delete it.
     fn describe_groups(&mut self) -> Result<()> {
         if self.of_groups.is_empty() {
             return Ok(());
@@ -316,8 +321,8 @@ impl Mirror {
         Ok(descriptors)
     }
 
-    /// Like [`Mirror::finish_keeping`], for a backup of `state`. Keeps the earlier states that `keep` includes. `sources` are the logs of `state`.
-    /// Also returns whether blocks were fetched for references.
+    /// Like [`BackupMirror::finish_deferring`], for a backup of `snapshot`. Keeps the earlier states that `retention`
+    /// includes. `sources` are the logs of `snapshot`. Also returns whether blocks were fetched for references.
     pub fn finish_backup(
         mut self,
         state: &Originals,
@@ -353,7 +358,8 @@ impl Mirror {
         outcome.map(|()| (BackupReport { referred, ..report }, Pass::stored(has_fetched)))
     }
 
-    /// Like [`Mirror::finish_keeping`], for a folder that must end with `originals`. `described` are the newest descriptors.
+    /// Like [`BackupMirror::finish_deferring`], for a folder that must end with `sources`. `described` are the newest
+    /// descriptors.
     pub(super) fn finish_copy<'o>(
         mut self,
         originals: impl Iterator<Item = &'o Original>,
@@ -366,7 +372,8 @@ impl Mirror {
         self.finish_encryption()
     }
 
-    /// Checks that the logs end with `originals`, and stores the last checkpoints of dropped ones. Returns the other logs.
+    /// Checks that the logs end with `sources`, and stores the last checkpoints of dropped ones. Returns the other
+    /// logs.
     fn compare<'o>(
         &mut self,
         originals: impl Iterator<Item = &'o Original>,
@@ -389,8 +396,8 @@ impl Mirror {
         Ok(ends)
     }
 
-    /// Makes the new blocks durable, and enters them in the restart point without storing it. The report leaves out the system
-    /// collections of further groups, because the backup does not keep them.
+    /// Makes the new blocks durable, and enters them in the restart point without storing it. The report leaves out
+    /// the system collections of further groups, because the backup does not keep them.
     fn sync(&mut self) -> Result<BackupReport> {
         let mut report = BackupReport::default();
         for (id, growing) in &self.growing {
@@ -422,7 +429,8 @@ impl Mirror {
         Ok(report)
     }
 
-    /// Stores the restart point, archives the same segments as `sources`, and removes the documents that were erased or purged.
+    /// Stores the restart point, archives the same segments as `sources`, and removes the documents that were erased
+    /// or purged.
     fn store(&mut self, sources: &BTreeMap<CollectionId, ArchivedSource<'_>>) -> Result<Aligned> {
         let aligned = self.copy.align(&mut self.restart, self.database_id, sources)?;
         self.erase()?;

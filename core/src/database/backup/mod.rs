@@ -12,9 +12,9 @@
 //! interrupted backup leaves the previous one valid. The backup of an encrypted database has the same keys.
 //! `states.rs` keeps earlier states. `references.rs` decides whether archived segments are copied.
 //!
-//! This folder also has the restore (`restore.rs`, `spread.rs`), the earlier states in a backup (`states.rs`, `keep.rs`,
-//! `partial.rs`), backups that are made from the leaves of a server (`mirror.rs`), and those that go to a bucket without a
-//! folder (`direct/`). `scrub/` finds and repairs their damage.
+//! This folder also has the restore (`restore.rs`, `sharded_restore.rs`), the earlier states in a backup (`states.rs`,
+//! `retention.rs`, `partial.rs`), backups that are made from the leaves of a server (`mirror.rs`), and those that go
+//! to a bucket without a folder (`direct/`). `scrub/` finds and repairs their damage.
 
 pub(crate) mod copy;
 pub mod direct;
@@ -52,7 +52,7 @@ use crate::host::sync::Mutex;
 use crate::shard::Shard;
 use crate::shard::background::restart::{Copied, RestartPoint};
 
-/// How many cuts one backup takes at most.
+/// How many snapshots one backup takes at most.
 pub(crate) const CUTS_MAX: usize = 8;
 
 /// The contents of a backup, and the amount of data copied by this call.
@@ -135,7 +135,7 @@ impl Database {
 impl BackupManager<'_> {
     /// Writes a backup of the current state into `dir`, or updates the backup in that folder. The
     /// copied blocks are read back and their roots are compared with those of the ledgers before
-    /// the restart point names them. The earlier states that `keep` includes stay. `without` are
+    /// the restart point names them. The earlier states that `retention` includes stay. `skipped_groups` are
     /// further groups of a cluster to leave out. If there are any, the new state is partial.
     /// Marked damage is [repaired](BackupManager::repair) first.
     ///
@@ -186,7 +186,8 @@ impl BackupManager<'_> {
         in_passes(|| FolderBackup::begin(self.shard, leader.as_deref(), dir)?.run(keep))
     }
 
-    /// The mutex for changes of the folder `dir`. A backup continues when its caller is cancelled, and the caller may try again at once.
+    /// The mutex for changes of the folder `dir`. A backup continues when its caller is cancelled, and the caller may
+    /// try again at once.
     fn folder_mutex(&self, dir: &Path) -> Arc<Mutex<()>> {
         let mut folders = self.activity.folders.lock();
         folders.retain(|_, folder| Arc::strong_count(folder) > 1);
@@ -219,8 +220,9 @@ pub(super) fn check_own(
     }
 }
 
-/// Whether `error` names a damaged file or object of the collection `id`, other than one of the backup in `backup`. An archive that is
-/// away counts too, because it may be gone for good. So does the damage that another node reports, which comes without its file.
+/// Whether `error` names a damaged file or object of the collection `id`, other than one of the backup in `backup`. An
+/// unavailable archive counts too, because it may never return. So does the damage that another node reports, which
+/// comes without its file.
 fn is_damage_of(id: CollectionId, error: &Error, backup: &Path) -> bool {
     let names = [id.to_string(), id.folder()];
     let is_own =
@@ -242,7 +244,7 @@ pub(super) fn newer(dir: &Path, what: String) -> Error {
     Error::new(Code::IntegrityViolation, detail)
 }
 
-/// The error of a backup that lacked documents after each of its cuts.
+/// The error of a backup that lacked documents after each of its snapshots.
 pub(crate) fn erased_too_fast() -> Error {
     Error::new(
         Code::Unavailable,

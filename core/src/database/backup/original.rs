@@ -1,4 +1,4 @@
-//! The collections of a cut, as a backup has to contain them.
+//! The collections of a consistent snapshot, as a backup has to contain them.
 
 use crate::collection::{Descriptor, Status};
 use crate::disk::fields::fields;
@@ -39,7 +39,7 @@ fields! {
 }
 
 impl Original {
-    /// Returns the collections of the cut of one group.
+    /// Returns the collections in the snapshot of one group.
     pub(crate) fn all_of(shard: &Shard, cut: &Cut) -> Result<Vec<Original>> {
         let mut originals = Vec::new();
         for (id, &end_seq) in &cut.ends {

@@ -9,8 +9,8 @@ use crate::database::memory::IN_MEMORY;
 use crate::error::{Error, Result, Storage};
 
 impl BackupManager<'_> {
-    /// Fails with `invalid_argument` if `dir` is within the folder of this database, or in memory like its files. `dir` may be
-    /// missing.
+    /// Fails with `invalid_argument` if `dir` is within the folder of this database, or in memory like its files.
+    /// `dir` may be missing.
     pub(crate) fn check_outside(&self, dir: &Path) -> Result<()> {
         let env = &self.shard.env;
         if env.is_in_memory && dir.starts_with(IN_MEMORY) {

@@ -1,7 +1,7 @@
 //! Partial backups: states without the collections of some groups. They are made while these groups are lost.
 //!
-//! The backup keeps the earlier blocks of these collections for its complete states. A restore uses a partial state only with the
-//! consent of its caller.
+//! The backup keeps the earlier blocks of these collections for its complete states. A restore uses a partial state
+//! only with the consent of its caller.
 
 use std::path::Path;
 
@@ -48,8 +48,8 @@ impl Options {
         self
     }
 
-    /// Refuses the state of `time_us` if it is partial, unless these options accept this. `complete_us` is the time of the last
-    /// complete state before it.
+    /// Refuses the state of `time_us` if it is partial, unless these options accept this. `complete_us` is the time of
+    /// the last complete state before it.
     pub(super) fn check_partial(
         &self,
         partial: Option<&Partial>,

@@ -15,10 +15,10 @@ use crate::shard::background::restart::RestartPoint;
 
 /// Copies are known to fit if this much stays free, and a quarter of their length.
 const SPARE_BYTES: u64 = 64 << 20;
-/// One pass for each kind of [`Pass`], and one for a purge that happens meanwhile.
+/// One pass for each kind of [`BackupPassOutcome`], and one for a purge that happens meanwhile.
 const PASSES_MAX: usize = 4;
 
-/// The result of [`Copy::align`].
+/// The result of [`LedgerCopies::align_with_archive`].
 #[derive(Debug)]
 pub(super) struct Aligned {
     /// The number of records to which the backup only refers.
@@ -30,7 +30,7 @@ pub(super) struct Aligned {
 }
 
 impl Copy {
-    /// Whether the next run of the backup with the restart point `before` has references.
+    /// Whether the next run of the backup with the restart point `previous` has references.
     pub(super) fn refers(&self, archive: &Archive, before: &RestartPoint) -> Result<bool> {
         let mut bytes = 0;
         for (id, end) in before.collections.iter().filter(|(_, end)| end.segment > 1) {
@@ -40,7 +40,7 @@ impl Copy {
         Ok(archive.settings().refers(bytes > 0 && !self.free_bytes()?.is_some_and(fits)))
     }
 
-    /// Stores `next`, and gives its ledgers the references of their `sources`.
+    /// Stores `restart_point`, and gives its ledgers the references of their `sources`.
     pub(super) fn align(
         &self,
         next: &mut RestartPoint,
@@ -84,7 +84,8 @@ impl Copy {
 pub enum Pass {
     /// It has stored the new state.
     Complete,
-    /// It has stored the state, and fetched blocks for references. They may lack documents that were erased after this state.
+    /// It has stored the state, and fetched blocks for references. They may lack documents that were erased after this
+    /// state.
     Fetched,
     /// It has stored no state, because it has deleted the damaged copy of a purged log.
     Unfinished,

@@ -2,7 +2,7 @@
 //! collections can be restored up to an earlier block.
 //!
 //! The ledgers are copied in the same way as for a backup. Then the restart point marks the copy as
-//! complete and stores the new incarnation of its logs. The following open builds tables and
+//! complete and stores the new generation of its logs. The following open builds tables and
 //! indexes, continues each log under its new origin, and removes the mark. A partial copy
 //! cannot be opened, and the restore can be repeated in its folder. An open for writing accepts a
 //! complete copy, but does not log the postponed erasures of a file. So messages advise to delete the
@@ -51,11 +51,12 @@ pub struct RestoreReport {
     /// The effect of [`Options::apply_erasures`]. `None` without a file of erasures.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub erasures: Option<AppliedErasures>,
-    /// The groups, collections and documents that the state lacks, after [`Options::accept_partial`]. `None` if it is complete.
+    /// The groups, collections and documents that the state lacks, after [`Options::accept_partial`]. `None` if it is
+    /// complete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lacks: Option<String>,
-    /// Sentences about what the backup knows of the time after the restored state: what is left out, and what was erased, purged
-    /// or revoked since.
+    /// Sentences about what the backup knows of the time after the restored state: what is left out, and what was
+    /// erased, purged or revoked since.
     #[serde(default)]
     pub since: Vec<String>,
     /// The backup that `blockdb_storage::restore` has read. It can be the successor of the given one.
@@ -64,18 +65,19 @@ pub struct RestoreReport {
     /// Whether the backup has later leaves. The restored database cannot continue it then.
     #[serde(skip)]
     pub is_earlier: bool,
-    /// Whether a collection is so large that the original can have objects of it in an archive. Erasures here do not reach them.
+    /// Whether a collection is so large that the original can have objects of it in an archive. Erasures here do not
+    /// reach them.
     #[serde(skip)]
     pub can_have_objects: bool,
 }
 
-/// A state in a backup folder.
+/// A backup folder, and the state to restore from it.
 pub(super) struct StoredState<'a> {
     pub dir: &'a Path,
     pub database_id: CollectionId,
-    /// The restart point of the folder.
+    /// The restart point of the folder, which is its newest state.
     pub whole: RestartPoint,
-    /// The state. Of its positions, only the number of leaves is used.
+    /// The state to restore. Of its positions, only the number of leaves is used.
     pub promised: RestartPoint,
     /// The collections of the state that other groups restore.
     pub elsewhere: Vec<Original>,
@@ -89,7 +91,7 @@ pub(super) enum Scope {
     Whole,
     /// Group 0 of a cluster that awaits its other groups. Each of them gets this value with its own number.
     Root(Awaited),
-    /// One of these groups, with the incarnation of its group 0. It gets a new system collection.
+    /// One of these groups, with the generation of its group 0. It gets a new system collection.
     #[cfg_attr(not(all(feature = "cluster", feature = "client")), allow(dead_code))]
     Group { incarnation: u64 },
 }
@@ -105,7 +107,8 @@ pub struct RestoredCollection {
     pub blocks: u64,
     /// Leaves, block headers included.
     pub leaves: u64,
-    /// The Merkle root over the leaves, hexadecimal. It equals the root in the backup, unless the restore ends within a block.
+    /// The Merkle root over the leaves, hexadecimal. It equals the root in the backup, unless the restore ends within
+    /// a block.
     pub root: String,
 }
 
@@ -120,8 +123,10 @@ pub struct RestoredCollection {
 /// - `not_found`: there is no backup in `backup`; `collection_not_found`: it has no collection of
 ///   that name;
 /// - `invalid_argument`: `dir` is not empty, or the collection has no such block;
-/// - `corrupt`: the backup is damaged; the error names the place. If it says so, `dir` has a database with all that is intact;
-/// - `precondition_failed`: the backup refers to an archive from which documents were erased since. `dir` has the database without them.
+/// - `corrupt`: the backup is damaged; the error names the place. If it says so, `dir` has a database with all that is
+///   intact;
+/// - `precondition_failed`: the backup refers to an archive from which documents were erased since. `dir` has the
+///   database without them.
 ///
 /// ```
 /// # let dir = tempfile::tempdir().unwrap();
@@ -183,12 +188,12 @@ impl Options {
         self.restore_state(backup.as_ref(), dir.as_ref(), blocks, None)
     }
 
-    /// Restores all transactions in the backup that were committed until `time`. A cluster with several groups is restored as the
-    /// last backup until then found it, and [`Options::backup_times`] returns these states.
+    /// Restores all transactions in the backup that were committed until `time`. A cluster with several groups is
+    /// restored as the last backup until then found it, and [`Options::backup_times`] returns these states.
     ///
-    /// What was erased, purged or revoked since stays so. Later legal holds and longer retention periods stay in force too.
-    /// [`RestoreReport::since`] names all this. The errors are those of
-    /// [`restore`]; `not_found` if the database did not exist at `time`, or if such a cluster has no state until then.
+    /// What was erased, purged or revoked since stays so. Later legal holds and longer retention periods stay in force
+    /// too. [`RestoreReport::since`] names all this. The errors are those of [`restore`]; `not_found` if the database
+    /// did not exist at `time`, or if such a cluster has no state until then.
     pub fn restore_at(
         &self,
         backup: impl AsRef<Path>,
@@ -198,8 +203,8 @@ impl Options {
         self.restore_state(backup.as_ref(), dir.as_ref(), &[], Some(time))
     }
 
-    /// [`Options::restore_at`] if there is a time, and otherwise [`Options::restore`]. Language bindings have one call for
-    /// both.
+    /// [`Options::restore_at`] if there is a time, and otherwise [`Options::restore`]. Language bindings have one call
+    /// for both.
     #[doc(hidden)]
     pub fn restore_given(
         &self,

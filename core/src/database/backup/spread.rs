@@ -4,10 +4,11 @@
 //!   restore: group 0 ──▶ its directory lists the other groups as awaited ──▶ nodes join ──▶ one node restores each group
 //! ```
 //!
-//! This file has the first two steps, and `groups/whole/restoring.rs` the others. An awaited group counts as founded. So calls that
-//! need it fail, and none returns a result without its collections.
+//! This file has the first two steps, and the module for groups has the others. An awaited group counts as
+//! bootstrapped. So calls that need it fail, and none returns a result without its collections.
 //!
-//! The groups get new numbers. Their system collections are new, and witnesses would refuse them under the names of the old ones.
+//! The groups get new numbers. Their system collections are new, and witnesses would refuse them under the names of
+//! the old ones.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +36,7 @@ fn record(act: &Act<'_>, key: &str, value: Value) -> Result<()> {
     act.record_system(key, &Document::from_value(&Object::from_iter([("value", value)]))?)
 }
 
-/// The value of a [`record`] in group 0.
+/// The value of a [`write_system_value`] in group 0.
 fn recorded(root: &Shard, key: &str) -> Result<Option<Value>> {
     let state = root.snapshot();
     let found = state.collections[&state.system].get(key.as_bytes(), None)?;
@@ -49,8 +50,8 @@ pub(crate) fn file_of_erasures(root: &Shard) -> Result<Option<String>> {
     Ok(recorded(root, ERASURES_KEY)?.and_then(|file| file.as_str().map(str::to_owned)))
 }
 
-/// The position of the leaf that begins an incarnation of a log, if a further group has restored it. In group 0, this leaf has the
-/// time of the descriptor instead.
+/// The position of the leaf that begins a generation of a log, if a further group has restored it. In group 0, this
+/// leaf has the time of the descriptor instead.
 pub(in crate::database) fn restored_at(
     root: &Shard,
     view: &View,
@@ -64,16 +65,17 @@ pub(in crate::database) fn restored_at(
 }
 
 impl Options {
-    /// Lets a restore keep the groups of a cluster. It then creates only group 0. The other groups are restored by the nodes of the
-    /// new cluster, as soon as it has `nodes` nodes. This needs a backup that was sent to a bucket without a local copy.
+    /// Lets a restore keep the groups of a cluster. It then creates only group 0. The other groups are restored by the
+    /// nodes of the new cluster, as soon as it has `nodes` nodes. This needs a backup that was sent to a bucket
+    /// without a local copy.
     pub fn keep_groups(mut self, nodes: Option<u32>) -> Self {
         self.restored_nodes = nodes;
         self
     }
 }
 
-/// Returns the collections that were moving to or from group 0, and are not restored with it. They get the status `moved`. If no other
-/// group is restored (`is_whole`), so do the purged ones that the backup has left out.
+/// Returns the collections that were moving to or from group 0, and are not restored with it. They get the status
+/// `moved`. If no other group is restored (`is_single_group`), so do the purged ones that the backup has left out.
 pub(super) fn abandoned<'d>(
     absent: impl Iterator<Item = &'d Descriptor>,
     is_whole: bool,
@@ -85,8 +87,8 @@ pub(super) fn abandoned<'d>(
     absent.filter(is_gone).map(|it| Descriptor { status: Status::Moved, ..it.clone() }).collect()
 }
 
-/// Notes where the live collections of the awaited groups begin their new logs. Receipts and files of erasures read this past of a
-/// collection in group 0, also after it has moved.
+/// Records where the live collections of the awaited groups begin their new logs. Receipts and files of erasures read
+/// this past of a collection in group 0, also after it has moved.
 pub(super) fn note_logs<'o>(
     database: &Database,
     live: impl Iterator<Item = &'o Original>,
@@ -102,7 +104,8 @@ pub(super) fn note_logs<'o>(
     Ok(())
 }
 
-/// Lists a successor for each group of `before`, except for those that the backup `lacks`. The first opening has retired all of them.
+/// Lists a successor for each group of `old_directory`, except for `missing_groups`. The first opening has retired all
+/// of them.
 pub(super) fn await_groups(
     database: &Database,
     before: &Directory,

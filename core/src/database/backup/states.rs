@@ -1,5 +1,5 @@
-//! The earlier states in a backup. Ledgers only grow, so an earlier state is the beginning of the same ledgers and takes no
-//! space of its own. For each state, the folder has a copy of the restart point with which that backup ended.
+//! The earlier states in a backup. Ledgers only grow, so an earlier state is the beginning of the same ledgers and
+//! takes no space of its own. For each state, the folder has a copy of the restart point with which that backup ended.
 //!
 //! A later erasure or purge also removes the documents from the earlier states, because there is only one copy.
 
@@ -25,8 +25,8 @@ pub(super) const COMPLETE: &str = "restart-";
 pub(super) const PARTIAL: &str = "partial-";
 
 impl BackupManager<'_> {
-    /// Returns the times of the states in the backup `dir`, oldest first. Empty if there is no backup. `invalid_argument` if
-    /// the folder holds a database, or the backup of another one.
+    /// Returns the times of the states in the backup `dir`, oldest first. Empty if there is no backup.
+    /// `invalid_argument` if the folder holds a database, or the backup of another one.
     pub fn times(&self, dir: &Path) -> Result<Vec<Timestamp>> {
         let newest = self.newest(dir)?;
         match newest.collections.is_empty() {
@@ -37,7 +37,8 @@ impl BackupManager<'_> {
 }
 
 impl Options {
-    /// Returns the times of the states in the backup `dir`, oldest first. [`Options::restore_at`] restores each of them.
+    /// Returns the times of the states in the backup `dir`, oldest first. [`Options::restore_at`] restores each of
+    /// them.
     pub fn backup_times(&self, dir: impl AsRef<Path>) -> Result<Vec<Timestamp>> {
         let vfs = &*self.host.vfs;
         let dir = dir.as_ref();
@@ -71,7 +72,7 @@ pub(super) fn complete_until(vfs: &dyn Vfs, dir: &Path, time_us: i64) -> Result<
     Ok(stored(vfs, dir, COMPLETE)?.range(..=time_us).next_back().copied())
 }
 
-/// Adds the state of a finished backup, and removes those that `keep` does not include.
+/// Adds the state of a finished backup, and removes those that `retention` does not include.
 pub(in crate::database) fn add(
     vfs: &dyn Vfs,
     dir: &Path,
@@ -103,7 +104,7 @@ pub(super) fn keep_since(vfs: &dyn Vfs, dir: &Path, since_us: Option<i64>) -> Re
     Ok(())
 }
 
-/// The error for a backup whose oldest state, that of `first_us`, is after `at`.
+/// The error for a backup whose oldest state, that of `first_us`, is after `requested_time`.
 pub(super) fn none_until(dir: &Path, at: Timestamp, first_us: i64) -> Error {
     let detail = format!(
         "the backup in {} has no state of {at} or before; its oldest one is of {}",
@@ -113,7 +114,7 @@ pub(super) fn none_until(dir: &Path, at: Timestamp, first_us: i64) -> Error {
     Error::new(Code::NotFound, detail)
 }
 
-/// The newest state of a backup that is not after `at`. `newest` is the restart point of the backup.
+/// The newest state of a backup that is not after `requested_time`. `newest` is the restart point of the backup.
 pub(in crate::database) fn at(
     vfs: &dyn Vfs,
     dir: &Path,

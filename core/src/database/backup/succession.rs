@@ -1,5 +1,6 @@
-//! Which copy of a database continues a backup. A restored database has the id of its original, so the id does not distinguish
-//! them. The incarnation of the system collection does: each restore raises it, and nothing else changes it.
+//! Which copy of a database continues a backup. A restored database has the id of its original, so the id does not
+//! distinguish them. The generation of the system collection does: each restore raises it, and nothing else changes
+//! it.
 
 use std::path::Path;
 
@@ -25,7 +26,8 @@ impl Database {
 }
 
 impl BackupManager<'_> {
-    /// The [incarnation](Database::incarnation) that has made the backup in `dir`. `None` if there is no backup.
+    /// The [generation](Database::generation) of the database that has made the backup in `dir`. `None` if there is no
+    /// backup.
     pub fn incarnation_in(&self, dir: &Path) -> Result<Option<u64>> {
         let env = &self.shard.env;
         let found = self.newest(dir)?;
@@ -33,7 +35,8 @@ impl BackupManager<'_> {
         let copy = Copy::new(&env.host, dir, env.tuning.ledger_segment_bytes);
         let copied = copy.ledger(env.database_id, *end);
 
-        // Usually the backup has the beginning of the own system collection, with its last restore. Then nothing is scanned.
+        // Usually the backup has the beginning of the own system collection, with its last restore. Then nothing is
+        // scanned.
         let state = self.shard.snapshot();
         let system = &state.collections[&state.system];
         let restored =
@@ -112,7 +115,7 @@ fn own_incarnation(shard: &Shard) -> u64 {
     state.collections[&state.system].descriptor.incarnation()
 }
 
-/// The error of a database whose backups in `place` were continued by its restored copy with this incarnation.
+/// The error of a database whose backups in `location` were continued by its restored copy with this generation.
 pub fn taken_over(place: &str, incarnation: u64) -> Error {
     let detail = format!(
         "a restored copy of this database (restore-{incarnation}) has continued the backups in {place}, so a restore from there \
@@ -121,7 +124,7 @@ pub fn taken_over(place: &str, incarnation: u64) -> Error {
     Error::new(Code::PreconditionFailed, detail)
 }
 
-/// The error of a restored database that lacks records of the backup in `place`.
+/// The error of a restored database that lacks records of the backup in `location`.
 pub fn behind_original(place: &str) -> Error {
     let detail = format!(
         "this database was restored, and the backup in {place} has later records of its original; use a new destination"

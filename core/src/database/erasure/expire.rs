@@ -39,8 +39,9 @@ impl ExpiryReport {
 }
 
 impl Eraser<'_> {
-    /// Counts what has expired if the clock is right. With `confirm`, ends the doubt about the clock, erases these records
-    /// and purges these collections. Returns `corrupt` or `unavailable` if expired records cannot be read, and so are not erased.
+    /// Counts what has expired if the clock is right. With `confirm`, ends the doubt about the clock, erases these
+    /// records and purges these collections. Returns `corrupt` or `unavailable` if expired records cannot be read, and
+    /// so are not erased.
     pub fn expire(&self, confirm: bool, actor: &Actor) -> Result<ExpiryReport> {
         self.scope.check_open()?;
         let mut report = match confirm {

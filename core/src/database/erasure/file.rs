@@ -1,14 +1,15 @@
-//! The file of erasures: a list of erased records that names no person. A restore of an older backup erases them again, and so
-//! does the recovery from an older replica (`erasure/file/recovered.rs`).
+//! The file of erasures: a list of erased records that names no person. A restore of an older backup erases them
+//! again, and so does the recovery from an older replica (`erasure_file/replica_recovery.rs`).
 //!
-//! The file names collections and positions. Each line of positions also has the hash of their block, which commits to all
-//! leaves up to its end. So if a log went on differently, its records at these positions are not touched. Backups consist of
-//! whole blocks, so they have either all records of a line or none.
+//! The file names collections and positions. Each line of positions also has the hash of their block, which commits to
+//! all leaves up to its end. So if a log went on differently, its records at these positions are not touched. Backups
+//! consist of whole blocks, so they have either all records of a line or none.
 //!
-//! A copy of a database has the same id and the same early blocks. So the file may override the rules in a backup only if
-//! its log continues this backup (`erasure/file/lineage.rs`). Otherwise its erasures are postponed like new requests.
+//! A copy of a database has the same id and the same early blocks. So the file may override the rules in a backup only
+//! if its log continues this backup (`erasure_file/lineage.rs`). Otherwise its erasures are postponed like new
+//! requests.
 //!
-//! `erasure/file/text.rs` has the format.
+//! `erasure_file/text.rs` has the format.
 
 mod lineage;
 #[cfg(feature = "cluster")]
@@ -109,8 +110,8 @@ impl Eraser<'_> {
         Ok(file.into_text())
     }
 
-    /// Requests the erasure of the records that a restore has copied although they are listed, and erases those that no
-    /// rule protects.
+    /// Requests the erasure of the records that a restore has copied although they are listed, and erases those that
+    /// no rule protects.
     pub(in crate::database) fn postpone_listed(
         &self,
         id: CollectionId,
@@ -307,7 +308,8 @@ impl ErasureFile {
         Positions::from_runs(blocks.flat_map(|block| block.positions.runs().iter().copied()))
     }
 
-    /// Adds a remark if the file lists records that are newer than the restored logs, which have these numbers of blocks.
+    /// Adds a remark if the file lists records that are newer than the restored logs, which have these numbers of
+    /// blocks.
     pub(in crate::database) fn note_later(
         &self,
         blocks: &BTreeMap<CollectionId, u64>,
@@ -329,7 +331,8 @@ impl ErasureFile {
     }
 }
 
-/// Returns the records of `blocks` that have their documents in `ledger`, before `end_seq`. Counts the blocks that differ.
+/// Returns the records of `blocks` that have their documents in `ledger`, before `end_seq`. Counts the blocks that
+/// differ.
 fn with_documents(
     blocks: &[ListedBlock],
     descriptor: &Descriptor,

@@ -140,8 +140,8 @@ fn refuse_personal_keys(view: &View, filter: &Filter) -> Result<()> {
     }
 }
 
-/// The hold with the records of its keys instead of the keys. The system collection stores holds for ever, so it must not
-/// contain personal keys. As long as the hold protects a record, the record contains the key.
+/// The hold with the records of its keys instead of the keys. The system collection stores holds for ever, so it must
+/// not contain personal keys. As long as the hold protects a record, the record contains the key.
 fn by_records(view: &View, mut hold: Hold) -> Result<Hold> {
     for key in std::mem::take(&mut hold.keys) {
         let newest = view.collection.newest(key.as_bytes(), view.end_seq)?;

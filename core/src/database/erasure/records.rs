@@ -31,7 +31,8 @@ pub struct ErasedRecords {
     pub records: u64,
     /// The position of the leaf that orders it. `None` if all records were erased before.
     pub seq: Option<u64>,
-    /// Whether no file contains the documents any more, in a cluster on any node. Otherwise they are removed in the background.
+    /// Whether no file contains the documents any more, in a cluster on any node. Otherwise they are removed in the
+    /// background.
     pub is_removed: bool,
 }
 
@@ -74,8 +75,8 @@ impl Eraser<'_> {
         Ok(ErasedRecords { records: logged.records, seq: logged.seq, is_removed })
     }
 
-    /// Completes the removals of earlier calls before `missing` is returned. An erased personal key is missing too, and the
-    /// caller takes this error as the proof that nothing is left of it.
+    /// Completes the removals of earlier calls before `not_found` is returned. An erased personal key is missing too,
+    /// and the caller takes this error as the proof that nothing is left of it.
     fn finish_earlier(&self, view: &View, missing: Error) -> Result<Error> {
         let ids = [view.collection.id];
         if view.collection.erasures.load().leaves.is_empty() {
@@ -96,8 +97,8 @@ impl Eraser<'_> {
         })
     }
 
-    /// Returns the nodes of the cluster that do not confirm, within some seconds, that no erased document of these collections
-    /// is in their files. `None` without a cluster.
+    /// Returns the nodes of the cluster that do not confirm, within some seconds, that no erased document of these
+    /// collections is in their files. `None` without a cluster.
     pub(in crate::database) fn unconfirmed_nodes(
         &self,
         ids: &[CollectionId],
@@ -105,7 +106,7 @@ impl Eraser<'_> {
         let Some(others) = self.scope.other_groups() else { return Ok(None) };
         // A node keeps its log until the records in it are in blocks, and only the leader ends blocks.
         match self.shard.seal_all() {
-            // The answers of the nodes show whether the next leader has done it.
+            // The responses of the nodes show whether the next leader has done it.
             Err(error) if error.code() == Code::NotLeader => {}
             sealed => sealed?,
         }

@@ -1,6 +1,6 @@
 //! Erasing everything about one person. Schemas mark the fields that name the person
-//! (`collection/schema/subject.rs`). The live collections are searched (`erasure/subjects/search.rs`), and each logs its own
-//! erasures. Records that a rule protects are erased when the rule ends (`shard/erasure/postponed.rs`).
+//! (`collection/schema/subject.rs`). The live collections are searched (`erasure/subjects/search.rs`), and each logs
+//! its own erasures. Records that a rule protects are erased when the rule ends (`shard/erasure/postponed.rs`).
 //!
 //! The call can be repeated at any time, for example after a crash: it then erases what is left. The report is not
 //! stored. It follows from the erasure leaves with the same reason, so it is complete after a repetition too.

@@ -1,5 +1,6 @@
-//! Connections between the owner of a folder and its guests. Unix systems have sockets with permissions in folders. On others,
-//! the owner listens on a port of this machine, and a secret in the folder replaces the permissions.
+//! Connections between the owner of a folder and its local clients. Unix systems have sockets with permissions in
+//! folders. On others, the owner listens on a port of this machine, and a secret in the folder replaces the
+//! permissions.
 
 #[cfg(unix)]
 pub use std::os::unix::net::{UnixListener as Listener, UnixStream as Stream};
@@ -17,8 +18,9 @@ use crate::disk::loopback;
 use crate::disk::socket;
 use crate::host::Random;
 
-/// Accepts guests of the folder `dir`, whose lock this process must hold. `dir` must be absolute. Guests must prove that they
-/// have the secret, if there is one. If the socket `is_private`, only the user of the lock file can connect.
+/// Accepts local clients of the folder `dir`, whose lock this process must hold. `dir` must be absolute. Local clients
+/// must prove that they have the secret, if there is one. If the socket `is_private`, only the user of the lock file
+/// can connect.
 #[cfg(unix)]
 pub fn listen(
     dir: &Path,
@@ -28,8 +30,8 @@ pub fn listen(
     Ok((socket::listen(dir, is_private)?, None))
 }
 
-/// Accepts guests of the folder `dir`, whose lock this process must hold. `dir` must be absolute. Guests must prove that they
-/// have the secret, if there is one.
+/// Accepts local clients of the folder `dir`, whose lock this process must hold. `dir` must be absolute. Local clients
+/// must prove that they have the secret, if there is one.
 #[cfg(not(unix))]
 pub fn listen(
     dir: &Path,

@@ -1,5 +1,5 @@
-//! What a program checks before it relies on the owner of a shared folder: that its writes are as durable as it has asked for,
-//! and that it can take over.
+//! What a program checks before it relies on the owner of a shared folder: that its writes are as durable as it has
+//! asked for, and that it can take over.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -30,8 +30,9 @@ pub fn sharing_owner(options: &Options, dir: &Path) -> Result<Option<String>> {
     Ok(Some(lock_text(options, dir)?).filter(|text| text.ends_with(SHARES)))
 }
 
-/// Refuses an owner with another durability, because a guest's writes have that of the owner. Each guest can become the owner,
-/// so a stronger one is refused too. A command that syncs is accepted: the operator may start it before the programs.
+/// Refuses an owner with another durability, because a local client's writes have that of the owner. Each local client
+/// can become the owner, so a stronger one is refused too. A command that syncs is accepted: the operator may start it
+/// before the programs.
 pub fn check_durability(options: &Options, dir: &Path) -> Result<()> {
     if options.participant != Participant::Program || options.guest_server.is_none() {
         return Ok(());
@@ -40,7 +41,7 @@ pub fn check_durability(options: &Options, dir: &Path) -> Result<()> {
     let described = text.trim_end_matches(SHARES);
     let (owner, found) = described.split_once(WITH_DURABILITY).unwrap_or((described, "sync"));
     let wanted = options.durability.to_string();
-    // Without a text, the owner has just ended, and the guest connects again.
+    // Without a text, the owner has just ended, and the local client connects again.
     if text.is_empty() || found == wanted || (found == "sync" && owner.ends_with(OF_COMMAND)) {
         return Ok(());
     }

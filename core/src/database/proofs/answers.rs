@@ -1,5 +1,6 @@
-//! Answers: chooses the statement, its map and the checkpoint, and returns the file page by page. Each page is checked as a client
-//! does before it is returned.
+//! Completeness proofs of queries, which are called *answers*. This file chooses the map commitment, its map and the
+//! checkpoint, and returns the answer page by page. Each page is checked as a client does before it is returned. A map
+//! commitment is the leaf with the roots of the maps. Formats and messages call it a *statement*.
 
 use std::sync::Arc;
 
@@ -27,22 +28,22 @@ const ATTEMPTS_MAX: usize = 8;
 /// Limit of the headers after the statement's end that a head shows.
 const HEADERS_MAX: usize = 16;
 
-/// The request for a piece of an answer.
+/// The request for a chunk of an answer.
 #[derive(Clone, Debug)]
 pub struct AnswerRequest<'a> {
-    /// The question.
+    /// The query whose result is proven.
     pub question: Question,
     /// The field that totals must sum up.
     pub sum: Option<&'a str>,
     /// A checkpoint of the caller, from which the answer gets a consistency proof.
     pub since: Option<&'a str>,
-    /// Use a statement that exists.
+    /// Whether to use an existing commitment, even if it lacks the newest records.
     pub last: bool,
-    /// The cursor of the piece before.
+    /// The cursor of the previous chunk.
     pub cursor: Option<&'a str>,
 }
 
-/// The bytes of a piece, and the cursor of the next one.
+/// The bytes of a chunk, and the cursor of the next one.
 type Piece = (Vec<u8>, Option<String>);
 
 impl Prover<'_> {
@@ -135,8 +136,8 @@ impl Prover<'_> {
         )
     }
 
-    /// A statement that is complete for `view`. One from before `since_us` is used only if no new one can be made. The answer
-    /// shows its time.
+    /// A commitment that is complete for `view`. One from before `since_us` is used only if no new one can be made.
+    /// The answer shows its time.
     fn statement(&self, view: &View, mut since_us: i64) -> Result<Arc<Stated>> {
         let coverage = self.scope.coverage(&view.descriptor.name)?;
         let current = view.current_statement()?;
@@ -172,7 +173,7 @@ impl Prover<'_> {
         StatementWriter::new(self.shard, view).state(since_us, coverage)
     }
 
-    /// The newest statement that witnesses have cosigned, or else the newest one.
+    /// The newest commitment that witnesses have cosigned, or else the newest one.
     fn last_statement(&self, view: &View) -> Result<Arc<Stated>> {
         let size = self.last_witnessed(&view.descriptor.name)?.map_or(0, |note| note.signed.size);
         let all = view.collection.statements()?;
@@ -234,7 +235,8 @@ impl Prover<'_> {
     }
 }
 
-/// The line that dates the state after `as_of_seq`: the last block header that no ignored record precedes, or else the first leaf.
+/// The line that dates the state after `as_of_seq`: the last block header that no ignored record precedes, or else the
+/// first leaf.
 fn date_of(view: &View, as_of_seq: u64, size: u64) -> Result<NoteSignature> {
     let collection = &view.collection;
     let mut seq = (as_of_seq + 1).min(size - 1);
@@ -279,7 +281,8 @@ fn head(view: &View, stated: &Stated, request: &AnswerRequest<'_>, size: u64) ->
 }
 
 impl AnswerRequest<'_> {
-    /// The position of the map that answers the question. A map that fits but cannot answer gives the reason as an error.
+    /// The position of the map that can prove the query. A map that fits but cannot prove it gives the reason as an
+    /// error.
     fn choose<'m>(
         &self,
         maps: impl Iterator<Item = (&'m Definition, &'m [Kinds])>,
@@ -293,7 +296,7 @@ impl AnswerRequest<'_> {
         best.map(|(at, (map, kinds))| self.question.window(map, kinds).map(|_| at)).transpose()
     }
 
-    /// Refuses a question whose result would count the records that the field `ended` marks.
+    /// Refuses a query whose result would count the records that `soft_delete_field` marks.
     fn refuse_ended(&self, name: &str, ended: Option<&str>) -> Result<()> {
         let Some(field) = ended.filter(|it| self.question.counts_ended(it)) else { return Ok(()) };
         let advice = match self.question.filter.to_object().contains("$key") {
@@ -310,7 +313,7 @@ impl AnswerRequest<'_> {
         )))
     }
 
-    /// Refuses a question that no map of the collection answers, before a statement is made for it.
+    /// Refuses a query that no map of the collection can prove, before a commitment is made for it.
     fn check(&self, descriptor: &Descriptor) -> Result<()> {
         let name = &descriptor.name;
         let filter = self.question.filter.try_to_object()?;
@@ -365,7 +368,8 @@ impl AnswerRequest<'_> {
     }
 }
 
-/// Whether this error only prevents a leaf with the present time, so that a proof up to an earlier time is still possible.
+/// Whether this error only prevents a leaf with the present time, so that a proof up to an earlier time is still
+/// possible.
 pub(super) fn cannot_refresh(error: &Error) -> bool {
     use Code::{NotLeader, RateLimited, ReadOnly, StorageFull, Unsupported};
     [ReadOnly, NotLeader, RateLimited, StorageFull, Unsupported].contains(&error.code())

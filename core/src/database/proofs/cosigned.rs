@@ -14,8 +14,8 @@ use crate::shard::signing::signed::Signed;
 use crate::shard::state::View;
 
 impl Prover<'_> {
-    /// Stores the cosignatures in `note`, a signed checkpoint of the collection `name`. `witnesses` are the keys of the
-    /// witnesses. If another checkpoint has the cosignatures of `witnesses_min` witnesses, only one with as many
+    /// Stores the cosignatures in `note`, a signed checkpoint of the collection `name`. `witnesses` are the keys of
+    /// the witnesses. If another checkpoint has the cosignatures of `witnesses_min` witnesses, only one with as many
     /// replaces it. Returns the number of witnesses that have signed this one.
     ///
     /// Errors: `invalid_argument` if the note has no valid signature of the database or of a witness;
@@ -101,8 +101,8 @@ impl Prover<'_> {
         self.checked(Proven { path, note, ..proven })
     }
 
-    /// Returns the last cosigned checkpoint, if the keys that have signed `newest` have signed it too. After a rotation of
-    /// the keys, some clients know only the new one.
+    /// Returns the last cosigned checkpoint, if the keys that have signed `newest` have signed it too. After a
+    /// rotation of the keys, some clients know only the new one.
     pub(super) fn cosigned_like(
         &self,
         view: &View,

@@ -14,8 +14,9 @@ use crate::shard::state::View;
 const ERASURE_BYTES_MAX: usize = NOTE_BYTES_MAX / 2;
 
 impl Prover<'_> {
-    /// The proof of the same record, with a checkpoint that carries its erasure. `None` if the record is not erased, or if its erasure
-    /// is too long or cannot be signed. The check of the receipt then warns that the document can be withheld.
+    /// The proof of the same record, with a checkpoint that carries its erasure. `None` if the record is not erased,
+    /// or if its erasure is too long or cannot be signed. The check of the receipt then warns that the document can be
+    /// withheld.
     pub(super) fn with_erasure(&self, record: &Proven) -> Result<Option<Proven>> {
         if !record.leaf.is_erased() {
             return Ok(None);

@@ -166,7 +166,7 @@ impl ExportedLog<'_> {
     }
 
     /// Creates all files of a log of `size` leaves. The hashes are compared with the ledger's tiles,
-    /// and each file is passed to `put`. Returns the root. Memory use is limited to one bundle and one
+    /// and each file is passed to `write_file`. Returns the root. Memory use is limited to one bundle and one
     /// tile per level.
     fn walk(
         &self,
@@ -213,7 +213,7 @@ impl ExportedLog<'_> {
     }
 
     /// Compares the last hashes of `level`, in a tree of `end` leaves, with the ledger's tiles and
-    /// passes them to `put`.
+    /// passes them to `write_file`.
     fn finish_tile(
         &self,
         level: u8,

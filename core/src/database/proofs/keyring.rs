@@ -63,7 +63,7 @@ pub struct Keyring {
     /// The available secrets, by the number of their pair.
     secrets: Vec<(u32, Secrets)>,
     clock: Arc<dyn Clock>,
-    /// The result of [`Keyring::secret`]. A signer can be slow.
+    /// The result of [`Keyring::derived_secret`]. A signer can be slow.
     secret: OnceLock<DerivedSecret>,
 }
 
@@ -176,7 +176,8 @@ impl Keyring {
         self.newest_secrets().is_some()
     }
 
-    /// See [`KeyManager::secret`]. It is a signature that is never published. Ed25519 is deterministic (RFC 8032 section 8.2).
+    /// See [`KeyManager::derived_secret`]. It is a signature that is never published. Ed25519 is deterministic (RFC
+    /// 8032 section 8.2).
     fn secret(&self) -> Result<Option<Vec<u8>>> {
         if let Some(known) = self.secret.get() {
             return Ok(Some(known.0.clone()));
@@ -209,7 +210,8 @@ impl Keyring {
         self.add_pair(shard, act, source, overlap, current)
     }
 
-    /// Creates a new pair after the secret of the newest one was lost. The newest available key signs the rotation instead.
+    /// Creates a new pair after the secret of the newest one was lost. The newest available key signs the rotation
+    /// instead.
     pub fn replace_lost(
         &self,
         shard: &Shard,

@@ -4,9 +4,9 @@
 //! Proofs are made from tiles, which have no checksums. Therefore each proof is checked against the
 //! signed root before it is returned.
 //!
-//! This folder also has the signing keys (`keyring.rs`), the additions of witnesses and time stamp authorities to a receipt
-//! (`cosigned.rs`, `timestamps.rs`), proofs of whole ranges and logs (`range.rs`, `export_tlog.rs`),
-//! and proofs of completeness (`answers.rs`, `period.rs`).
+//! This folder also has the signing keys (`keyring.rs`), the additions of witnesses and time stamp authorities to a
+//! receipt (`cosignatures.rs`, `timestamps.rs`), proofs of whole ranges and logs (`range.rs`, `export_tlog.rs`), and
+//! proofs of completeness (`completeness.rs`, `period.rs`).
 
 pub mod answers;
 pub(super) mod cosigned;
@@ -133,8 +133,8 @@ impl Prover<'_> {
         consistency_of(&view, from_size, to_size)
     }
 
-    /// A record with its inclusion proof, which the caller must check. Blocks until the record is in a signed block. Returns
-    /// `not_found` if the key or revision does not exist.
+    /// A record with its inclusion proof, which the caller must check. Blocks until the record is in a signed block.
+    /// Returns `not_found` if the key or revision does not exist.
     pub fn locate_record(&self, name: &str, key: &str, revision: Option<u64>) -> Result<Proven> {
         let (view, leaf) = self.leaf_to_prove(name, key, revision)?;
         let (view, note) = self.signed_beyond(&view, leaf.seq)?;
@@ -195,7 +195,7 @@ impl Prover<'_> {
         supervision::rest();
         let mut last_us = collection.proof_turn.lock();
         loop {
-            // The previous holder of `proof_turn` may already have signed this leaf.
+            // The previous holder of this lock may already have signed this leaf.
             let state = self.shard.snapshot();
             let now = state.view_of(collection, name)?.clone();
             if let Some(note) = newest(&now)? {
@@ -357,7 +357,8 @@ impl Prover<'_> {
             Error::invalid(detail)
         })?;
         let issuer = self.keys.origin(&proven.view)?;
-        // The leaf of a personal key does not contain it. Others can read the claims, so they do not contain it either.
+        // The leaf of a personal key does not contain it. Others can read the claims, so they do not contain it
+        // either.
         let key = proven.leaf.key.as_deref().filter(|_| !proven.leaf.is_key_in_body);
         let subject = key.map_or_else(|| issuer.clone(), |key| String::from_utf8_lossy(key).into());
         let claims = CoseClaims { issuer, subject };

@@ -1,4 +1,5 @@
-//! The proof of all records of a period (`proof/answer/period.rs`). It is checked as a client does before it is returned.
+//! The proof of all records of a period (`proof/answer/period.rs`). It is checked as a client does before it is
+//! returned.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,8 +23,8 @@ use crate::shard::state::View;
 use crate::shard::two_phase::Reach;
 
 impl Prover<'_> {
-    /// Returns the proof of all records whose commit times match the filter. With `last`, the log ends at the last checkpoint
-    /// that witnesses have cosigned, and nothing is written.
+    /// Returns the proof of all records whose commit times match the filter. If the request is for the last
+    /// commitment, the log ends at the last checkpoint that witnesses have cosigned, and nothing is written.
     pub fn prove_period(&self, name: &str, request: &AnswerRequest<'_>) -> Result<Vec<u8>> {
         self.scope.check_open()?;
         let question = &request.question;
@@ -60,8 +61,8 @@ impl Prover<'_> {
         Ok(period::encode(&head))
     }
 
-    /// The checkpoint for a period that ends at `end_us`. A quiet log gets a leaf with the present time first, which shows that no
-    /// record is missing up to it. The log of a followed table gets one with its coverage.
+    /// The checkpoint for a period that ends at `end_us`. A quiet log gets a leaf with the present time first, which
+    /// shows that no record is missing up to it. The log of a followed table gets one with its coverage.
     pub(super) fn signed_after(
         &self,
         name: &str,
@@ -107,7 +108,8 @@ struct Shown {
 }
 
 impl Shown {
-    /// Reads the range of the period, and the leaves that erase or replace its records. All leaves of `view` are in the ledger.
+    /// Reads the range of the period, and the leaves that erase or replace its records. All leaves of `view` are in
+    /// the ledger.
     fn of(view: &View, question: &Question, asked: &PeriodTimes) -> Result<Shown> {
         let asked_end = question.as_of_seq.map_or(u64::MAX, |seq| seq.saturating_add(1));
         let then = view.clone().before(asked_end.min(view.end_seq));

@@ -1,4 +1,5 @@
-//! Makes a period file (`proof/answer/period/stream.rs`) piece by piece. The caller keeps the cursor, so a slow one holds nothing here.
+//! Makes a period file (`proof/answer/period/stream.rs`) piece by piece. The caller keeps the cursor, so a slow one
+//! holds nothing here.
 
 use std::collections::BTreeMap;
 
@@ -39,7 +40,8 @@ pub struct PeriodCursor {
 }
 
 impl Prover<'_> {
-    /// Chooses the range and the checkpoint of a period file. `last` is as for [`Prover::prove_period`].
+    /// Chooses the range and the checkpoint of a period file. With `uses_last_checkpoint`, the log ends at the last
+    /// checkpoint that witnesses have cosigned, and nothing is written.
     pub fn begin_period(
         &self,
         name: &str,
@@ -133,7 +135,8 @@ impl Prover<'_> {
     }
 }
 
-/// Appends the frame with the revisions that the changes in `run` replace. It shortens `run` if they are too large for one frame.
+/// Appends the frame with the revisions that the changes in `run` replace. It shortens `run` if they are too large for
+/// one frame.
 fn append_earlier(
     view: &View,
     asked: &PeriodTimes,
@@ -168,7 +171,8 @@ fn append_earlier(
     Ok(())
 }
 
-/// The signed leaves that the reader needs wherever they are, in order: the erasures of records of the period, the gaps and the coverage.
+/// The signed leaves that the reader needs wherever they are, in order: the erasures of records of the period, the
+/// gaps and the coverage.
 fn explaining(view: &View, cursor: &PeriodCursor) -> Result<Vec<u64>> {
     // Reading each erasure pays only for the last frames. The leaves of the period are opened anyway.
     let is_near_end = cursor.end_seq.saturating_sub(cursor.next_seq) <= RUN_LEAVES_MAX as u64;

@@ -12,7 +12,8 @@ use crate::proof::answer::{LogFacts, ShownLeaf};
 use crate::proof::{LeafKind, Opening, period};
 use crate::shard::state::View;
 
-/// The newest leaves among which a proof looks for the one with the coverage. A busy table adds fewer while witnesses sign.
+/// The newest leaves among which a proof looks for the one with the coverage. A busy table adds fewer while witnesses
+/// sign.
 const SEARCHED_LEAVES_MAX: usize = 200_000;
 
 /// The times of a period.
@@ -89,7 +90,8 @@ pub(super) struct StatedCoverage {
 }
 
 impl StatedCoverage {
-    /// Whether it follows a period that ends at `end_us`, and a new leaf with the `present` coverage would add nothing to it.
+    /// Whether it follows a period that ends at `end_us`, and a new leaf with the `current` coverage would add nothing
+    /// to it.
     pub fn serves(&self, present: &Coverage, end_us: i64) -> bool {
         let needed = present.until.min(Some(Timestamp::from_micros(end_us)));
         self.coverage.until >= needed

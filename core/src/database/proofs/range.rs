@@ -137,8 +137,9 @@ impl ProvenRange {
         Ok(ProvenRun { first_seq, leaves, proof })
     }
 
-    /// Waits until readers see all erasure leaves. Their documents disappear a moment earlier, and a client that misses a
-    /// document expects the leaf in the next checkpoint. Fails if the collection was dropped, because a purge has no leaf.
+    /// Waits until readers see all erasure leaves. Their documents disappear a moment earlier, and a client that
+    /// misses a document expects the leaf in the next checkpoint. Fails if the collection was dropped, because a purge
+    /// has no leaf.
     fn wait_for_erasures(&self) -> Result<()> {
         let env = &self.shard.env;
         let collection = &self.view.collection;

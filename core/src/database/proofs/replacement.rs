@@ -18,7 +18,7 @@ use crate::shard::signing::SignedNote;
 use crate::shard::state::View;
 
 impl Prover<'_> {
-    /// Adds the statement about the earlier log to the checkpoint of `proven`, if there was such a log.
+    /// Adds the statement about the earlier log to the checkpoint of `inclusion`, if there was such a log.
     pub(super) fn with_replacement(&self, proven: Proven) -> Result<Proven> {
         if proven.view.descriptor.incarnation() == 1 {
             return Ok(proven);
@@ -26,7 +26,8 @@ impl Prover<'_> {
         let line = match LogHistory::new(self.scope, &proven.view).line(proven.note.signed.size) {
             Ok(Some(line)) => line,
             Ok(None) => return Ok(proven),
-            // Damage in other leaves must not prevent the receipt. Its check then reports that the statement is missing.
+            // Damage in other leaves must not prevent the receipt. Its check then reports that the statement is
+            // missing.
             Err(error) if error.code() == Code::Corrupt => {
                 self.shard.env.pool.damages().note(&error);
                 return Ok(proven);
@@ -74,7 +75,8 @@ impl<'a> LogHistory<'a> {
         Ok(Some(restored_line(&encoded, &Opening { salt: *salt, body: body.to_vec() }, &path)))
     }
 
-    /// The names of the logs that this collection had before restores and recoveries, each with the number of its leaves that were kept.
+    /// The names of the logs that this collection had before restores and recoveries, each with the number of its
+    /// leaves that were kept.
     pub fn earlier_logs(&self) -> Result<Vec<(String, u64)>> {
         let view = self.view;
         let own = &self.view.descriptor;
@@ -99,7 +101,8 @@ impl<'a> LogHistory<'a> {
             beginnings.insert(size);
             logs.insert(earlier, size);
         }
-        // Group 0 has no descriptors of the recoveries of other groups. But each new log names the log and the recovery before it.
+        // Group 0 has no descriptors of the recoveries of other groups. But each new log names the log and the
+        // recovery before it.
         beginnings.retain(|seq| *seq < view.end_seq && !own.status.is_emptied());
         while let Some(seq) = beginnings.pop_last() {
             let leaf = view.collection.read(seq)?;
@@ -116,8 +119,8 @@ impl<'a> LogHistory<'a> {
         Ok(logs.into_iter().collect())
     }
 
-    /// Reads the revisions of the descriptor. Collections are created and restored in group 0, so its system collection
-    /// has them, also after a move. `None` if it does not.
+    /// Reads the revisions of the descriptor. Collections are created and restored in group 0, so its system
+    /// collection has them, also after a move. `None` if it does not.
     fn find_beginning(&self) -> Result<Option<Beginning>> {
         let own = &self.view.descriptor;
         if let Some(seq) = own.recovered_seq {
@@ -153,8 +156,8 @@ impl<'a> LogHistory<'a> {
     }
 }
 
-/// Finds the leaf that a restore has committed at `time_us`, together with the descriptor. Leaves of the backup can have
-/// the same time if the clock was behind.
+/// Finds the leaf that a restore has committed at `time_us`, together with the descriptor. Leaves of the backup can
+/// have the same time if the clock was behind.
 fn restore_leaf(view: &View, time_us: i64) -> Result<Option<Beginning>> {
     let mut found = None;
     for leaf in view.collection.ledger.iter(view.seq_at(time_us)?, false) {

@@ -1,7 +1,8 @@
 //! Time stamps of checkpoints: keeping them, and adding the earliest one to a receipt.
 //!
-//! Each is a record `timestamp/<collection id>/<size>` of the system collection of group 0. So all nodes and backups have it,
-//! it stays when its collection moves or is restored, and it needs no memory. The keys of a collection are sorted by size.
+//! Each is a record `timestamp/<collection id>/<size>` of the system collection of group 0. So all nodes and backups
+//! have it, it stays when its collection moves or is restored, and it needs no memory. The keys of a collection are
+//! sorted by size.
 
 use std::sync::Arc;
 
@@ -21,8 +22,8 @@ use crate::shard::signing::SignedNote;
 use crate::shard::state::View;
 
 const PREFIX: &str = "timestamp/";
-/// The system collection gets a time stamp after this number of leaves, even if all of them are time stamps. This limits the
-/// search for other leaves.
+/// The system collection gets a time stamp after this number of leaves, even if all of them are time stamps. This
+/// limits the search for other leaves.
 const UNSTAMPED_LEAVES_MAX: u64 = 10_000;
 
 /// A time stamp, as the system collection stores it.
@@ -82,8 +83,8 @@ impl Database {
 }
 
 impl Timestamps<'_> {
-    /// Keeps the time stamp `line` of the checkpoint `text` of the collection `name`, unless this checkpoint has one. The caller
-    /// must have verified the token, because it can never be replaced. So clients cannot call this.
+    /// Keeps the time stamp `line` of the checkpoint `text` of the collection `name`, unless this checkpoint has one.
+    /// The caller must have verified the token, because it can never be replaced. So clients cannot call this.
     pub fn keep(&self, name: &str, text: &str, line: &NoteSignature) -> Result<()> {
         self.scope.check_writable()?;
         let view = self.shard.snapshot().by_name(name)?.clone();
@@ -107,7 +108,8 @@ impl Timestamps<'_> {
         self.scope.other_groups().ok_or_else(missing)?.record_timestamp(id, stamp)
     }
 
-    /// Logs the time stamp of a collection of any group, unless its checkpoint has one. This must be the leader of group 0.
+    /// Logs the time stamp of a collection of any group, unless its checkpoint has one. This must be the leader of
+    /// group 0.
     pub(crate) fn record(&self, id: CollectionId, stamp: &KeptStamp) -> Result<()> {
         let checkpoint = Checkpoint::parse_text(&stamp.text)?;
         let act = Act::begin(self.shard)?;
@@ -117,8 +119,8 @@ impl Timestamps<'_> {
         }
     }
 
-    /// Whether the last signed checkpoint of a collection has leaves without a time stamp. The records of time stamps do not
-    /// count, because each would cause the next one.
+    /// Whether the last signed checkpoint of a collection has leaves without a time stamp. The records of time stamps
+    /// do not count, because each would cause the next one.
     pub fn is_due(&self, name: &str) -> Result<bool> {
         let view = self.shard.snapshot().by_name(name)?.clone();
         let Some(signed) = view.signed else { return Ok(false) };
@@ -159,7 +161,8 @@ impl Timestamps<'_> {
         Ok(Proven { note: Arc::new(SignedNote { signed, text: note.to_string() }), ..proven })
     }
 
-    /// The smallest or, with `reverse`, the largest stamped checkpoint of a log with at least `size_min` leaves, and its size.
+    /// The smallest or, with `reverse`, the largest stamped checkpoint of a log with at least `size_min` leaves, and
+    /// its size.
     fn stamp_from(
         &self,
         view: &View,

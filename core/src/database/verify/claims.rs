@@ -1,5 +1,6 @@
-//! What the caller brings to a verification: kept checkpoints, and a receipt or an answer. Their signatures are checked here, by keys
-//! alone. The signed roots are then compared with a ledger (`kept.rs`), or with the log that a server shows (`api/checker`).
+//! What the caller supplies to a verification: kept checkpoints, and a receipt or an answer. Their signatures are
+//! checked here, by keys alone. The signed roots are then compared with a ledger (`evidence_check.rs`), or with the
+//! log that a server shows (`api/checker`).
 
 use std::path::Path;
 
@@ -15,7 +16,8 @@ use crate::proof::{
     decode_leaf,
 };
 
-/// The names of the arguments. A fault has one of them as its file if the data contradicts this argument, and no file is damaged.
+/// The names of the arguments. A fault has one of them as its file if the data contradicts this argument, and no file
+/// is damaged.
 pub(crate) const AGAINST: &str = "against";
 pub(crate) const EXPECT: &str = "expect";
 pub(crate) const KEYS: &str = "verifier_key";
@@ -24,8 +26,9 @@ pub(super) const ACCEPTANCE: &str = "acceptance";
 /// The topic of the warning about checkpoints of other databases.
 pub(super) const DATABASE: &str = "database";
 
-/// Something that the caller has brought, not yet verified.
+/// A checkpoint, a receipt or an answer that the caller has supplied. It is not verified yet.
 pub(crate) struct Claim {
+    /// The name of the option that has supplied it.
     pub argument: &'static str,
     pub checkpoint: Checkpoint,
     content: Content,
@@ -37,7 +40,7 @@ enum Content {
     Answer(Box<Answer>),
 }
 
-/// A [`Claim`] whose signature is valid.
+/// A [`EvidenceClaim`] whose signature is valid.
 pub(crate) struct Held {
     pub argument: &'static str,
     /// Its checkpoint, as worded in a fault.
@@ -49,13 +52,13 @@ pub(crate) struct Held {
 }
 
 impl VerifyOptions {
-    /// Whether the caller has brought keys, checkpoints, a receipt or an answer.
+    /// Whether the caller has supplied keys, checkpoints, a receipt or an answer.
     pub(crate) fn has_evidence(&self) -> bool {
         self.verifier_keys.is_some() || self.against.is_some() || self.expect.is_some()
     }
 
-    /// Parses the claims about the collections of this run. Returns `invalid_argument` if one is malformed, or if `against` or
-    /// `expect` has nothing about `collection`.
+    /// Parses the claims about the collections of this run. Returns `invalid_argument` if one is malformed, or if
+    /// `against` or `expect` has nothing about `collection`.
     pub(crate) fn claims(&self) -> Result<Vec<Claim>> {
         let mut claims = self.all_claims()?;
         let Some(name) = &self.collection else { return Ok(claims) };
@@ -96,7 +99,7 @@ impl VerifyOptions {
         Ok(self.claims()?.iter().map(|it| log_name(&it.checkpoint).to_owned()).collect())
     }
 
-    /// The options for one group of a database, with only the claims about the logs for which `is_own` is true.
+    /// The options for one group of a database, with only the claims about the logs for which `is_in_group` is true.
     pub(crate) fn of_group(&self, is_own: &dyn Fn(&str) -> bool) -> Result<VerifyOptions> {
         let mut options = VerifyOptions { against: None, expect: None, ..self.clone() };
         if let Some(keys) = &mut options.verifier_keys {
@@ -119,8 +122,8 @@ fn log_name(checkpoint: &Checkpoint) -> &str {
     checkpoint.origin.rsplit('/').next().unwrap_or_default()
 }
 
-/// Removes the checkpoints that the caller's file has of other databases, if it also has one of this database. Otherwise this can be
-/// a database that has replaced the right one.
+/// Removes the checkpoints that the caller's file has of other databases, if it also has one of this database.
+/// Otherwise this can be a database that has replaced the right one.
 pub(crate) fn retain_own(claims: &mut Vec<Claim>, keys: &KnownKeys, report: &mut VerifyReport) {
     let Some((own, kept)) = keys.database().zip(keys.deciding.as_ref()) else { return };
     let is_own =
@@ -156,8 +159,8 @@ impl Claim {
         LogName::of(&self.checkpoint.origin).collection()
     }
 
-    /// Verifies its signature and its proofs, which needs no log. Adds a fault and returns `None` if they are invalid. Returns
-    /// `invalid_argument` if the claim then belongs to another database.
+    /// Verifies its signature and its proofs, which needs no log. Adds a fault and returns `None` if they are invalid.
+    /// Returns `invalid_argument` if the claim then belongs to another database.
     pub fn verify(self, keys: &KnownKeys, faults: &mut Vec<Fault>) -> Result<Option<Held>> {
         let Claim { argument, checkpoint, content } = self;
         let verified = match content {
@@ -220,7 +223,7 @@ impl Held {
             .then(|| format!("{what}, because the verifier keys accept {own} instead of {given}"))
     }
 
-    /// Reports that this checkpoint was not compared, for the reason that [`Held::waiver`] has given.
+    /// Reports that this checkpoint was not compared, for the reason that [`VerifiedClaim::waiver`] has given.
     pub fn note_waiver(&self, why: &str, report: &mut VerifyReport) {
         let name = self.collection();
         report.not_checked.push(format!("{name}: {why}"));

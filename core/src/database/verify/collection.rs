@@ -1,5 +1,5 @@
-//! Verification of one collection. It reads the ledger once, and passes each leaf to the checks of signatures, erasures,
-//! tables, indexes, columns and maps.
+//! Verification of one collection. It reads the ledger once, and passes each leaf to the checks of signatures,
+//! erasures, tables, indexes, columns and maps.
 
 use std::ops::Range;
 
@@ -23,7 +23,8 @@ use crate::shard::state::View;
 use crate::text::hex;
 
 impl Verification<'_> {
-    /// Verifies one collection, and adds its faults to `report`. Calls `progress` with the number of leaves that were read.
+    /// Verifies one collection, and adds its faults to `report`. Calls `progress` with the number of leaves that were
+    /// read.
     pub(super) fn verify_collection(
         &self,
         view: &View,
@@ -60,6 +61,7 @@ impl Verification<'_> {
         let beside_writer = self.shard.env.beside_writer;
         let sizes = signatures.sizes();
         let workers = &run.workers;
+        // Read the ledger once, and pass its leaves to all checks.
         let mut each = |leaves: &[StoredLeaf]| {
             for leaf in leaves {
                 key_check.add_leaf(leaf);
@@ -95,6 +97,7 @@ impl Verification<'_> {
             let what = format!("{unlisted} more faults of the ledger, which are not listed");
             faults.push(Fault::of_file(view, collection.dir.clone(), None, what));
         }
+        // Complete the checks of derived files, claims, erasures, signatures and maps.
         let is_sound = faults.is_empty() && summary.from_seq == 0 && summary.next_block.is_none();
         for Flaw { file, seq, error } in derived.into_iter().flat_map(|check| check.finish()) {
             faults.push(Fault { seq, ..of_error(name, &file, error)? });
@@ -137,6 +140,7 @@ impl Verification<'_> {
             );
             report.note_not_compared(name, what, true);
         }
+        // Compare the manifest, the tables and the indexes with the leaves.
         let mut entries = 0;
         let mut index_entries = 0;
         if summary.next_block.is_none() {
@@ -153,13 +157,14 @@ impl Verification<'_> {
                 index_entries += check.finish(view, from_seq, workers, &mut faults)?;
             }
         }
-        // The operator's own run has `note_future` instead.
+        // The operator's own run has `report_future_times` instead.
         let now_us = self.options.has_evidence().then(|| self.shard.env.host.clock.wall_us());
         if self.options.verifier_keys.is_none() {
             tally.assess_writer(name, &mut report.assessment);
         }
         tally.assess_times(name, now_us, &mut report.assessment);
         note_limits(view, &scope, &summary, report);
+        // Hash the records that are in no block yet.
         let hashed = match summary.next_block {
             None => pending.finish(self, view, summary.leaves, &mut faults)?,
             Some(_) => HashedPending::default(),
@@ -174,6 +179,7 @@ impl Verification<'_> {
         if let Err(error) = self.note_future(view, report) {
             add_error(name, &collection.dir, error, &mut faults)?;
         }
+        // Check the rules that the caller's verifier keys require.
         let leaves = |seqs: Range<u64>, visit: &mut dyn FnMut(Vec<Leaf>) -> Result<()>| {
             let mut stored =
                 collection.ledger.iter(seqs.start, true).take((seqs.end - seqs.start) as usize);
@@ -193,6 +199,7 @@ impl Verification<'_> {
         {
             add_error(name, &collection.dir, error, &mut faults)?;
         }
+        // Report drops, purges and unfinished erasures.
         let mut removals = erasures.removals;
         let (gone, gone_bytes) = erasures.gone;
         let asked = (summary.records, self.options.has_evidence());
@@ -227,8 +234,8 @@ impl Verification<'_> {
         })
     }
 
-    /// Reports the end of a dropped collection: its purge, and its last leaves if they were missing when the database was restored.
-    /// Warns of the drop if the caller has brought keys or files (`is_audit`).
+    /// Reports the end of a dropped collection: its purge, and its last leaves if they were missing when the database
+    /// was restored. Warns of the drop if the caller has supplied keys or files (`is_audit`).
     fn note_drop(
         &self,
         view: &View,

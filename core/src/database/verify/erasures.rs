@@ -41,7 +41,7 @@ pub(in crate::database) struct ErasureCheck {
 }
 
 impl ErasureCheck {
-    /// Begins before the leaves are read. `stored` are the erasures in the manifest with this watermark.
+    /// Begins before the leaves are read. `in_manifest` are the erasures in the manifest with this watermark.
     pub fn new(view: &View, stored: Arc<Erasures>, watermark_seq: u64) -> Self {
         ErasureCheck {
             collection: Arc::clone(&view.collection),
@@ -147,8 +147,8 @@ impl ErasureCheck {
     }
 }
 
-/// Names the erasures of a collection whose removal is not complete. This is not a fault, because it is the usual state for
-/// some seconds after an erasure.
+/// Names the erasures of a collection whose removal is not complete. This is not a fault, because it is the usual
+/// state for some seconds after an erasure.
 pub(in crate::database) fn unremoved(view: &View) -> Option<String> {
     let leaves = view.unremoved_erasures();
     let name = &view.descriptor.name;

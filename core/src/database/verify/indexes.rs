@@ -83,7 +83,7 @@ pub(in crate::database) fn add_leaves(
     Ok(())
 }
 
-/// Adds the entries of a leaf to `all`, which has one element for each of `checks`.
+/// Adds the entries of a leaf to `sums`, which has one element for each of `checks`.
 fn add_leaf(checks: &[IndexCheck], leaf: &StoredLeaf, all: &mut [Entries]) {
     if leaf.kind != LeafKind::Record {
         return;

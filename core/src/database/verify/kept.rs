@@ -1,4 +1,5 @@
-//! Finds the log in a folder that each checkpoint, receipt and answer of the caller belongs to, and compares them with it.
+//! Finds the log in a folder that each checkpoint, receipt and answer of the caller belongs to, and compares them with
+//! it.
 
 use crate::collection::{CollectionId, Descriptor, Status};
 use crate::database::verify::Verification;
@@ -93,8 +94,8 @@ impl Verification<'_> {
         if has_recorded_log(&state, own, log_name)? {
             return Ok(true);
         }
-        // A further group does not know the origins from before a restore, and no group those from before a recovery elsewhere. So
-        // the live collection takes the logs of its name that no dropped one had.
+        // A further group does not know the origins from before a restore, and no group those from before a recovery
+        // elsewhere. So the live collection takes the logs of its name that no dropped one had.
         if own.status != Status::Live || !(state.is_part || own.recovered_seq.is_some()) {
             return Ok(false);
         }
@@ -109,7 +110,8 @@ impl Verification<'_> {
         Ok(keys.origin(view).is_some_and(|own| is_other_log(&own, origin)))
     }
 
-    /// The collection with whose log `held` is compared. Adds a fault if there is none, or if another collection has its name now.
+    /// The collection with whose log `claim` is compared. Adds a fault if there is none, or if another collection has
+    /// its name now.
     pub(super) fn log_of(
         &self,
         held: &Held,

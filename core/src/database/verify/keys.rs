@@ -37,8 +37,8 @@ impl KnownKeys {
             && lines().all(|line| line != database && LogName::of(line).collection() != name)
     }
 
-    /// Adds a fault if the caller's keys are those of another database. Otherwise they would pass wherever nothing is signed, as
-    /// after a restore without the signing keys.
+    /// Adds a fault if the caller's keys are those of another database. Otherwise they would pass wherever nothing is
+    /// signed, as after a restore without the signing keys.
     pub(in crate::database) fn require_own(&self, report: &mut VerifyReport) {
         let Some(keys) = self.deciding.as_ref().filter(|_| self.are_pinned && !self.unreadable)
         else {
@@ -240,8 +240,8 @@ fn check_number(pair: &KeyPair, place: usize, first: &KeyPair) -> Result<()> {
     }
 }
 
-/// Checks that a key pair after the first is signed by itself and by one of the `earlier` ones, and returns that one. It is the
-/// last one, unless that was lost.
+/// Checks that a key pair after the first is signed by itself and by one of the `earlier` ones, and returns that one.
+/// It is the last one, unless that was lost.
 fn check_rotation<'p>(pair: &KeyPair, earlier: &'p [KeyPair]) -> Result<Option<&'p KeyPair>> {
     let note = match (earlier.is_empty(), &pair.rotation) {
         (true, None) => return Ok(None),

@@ -1,5 +1,5 @@
-//! Verifies the maps of a collection: the bytes of its run files, its newest statements, and an answer of the caller. The audit builds
-//! its own runs, so it also works on a folder that is read-only.
+//! Verifies the maps of a collection: the bytes of its run files, its newest map commitments, and an answer of the
+//! caller. The audit builds its own runs, so it also works on a folder that is read-only.
 
 use std::path::Path;
 
@@ -15,7 +15,7 @@ use crate::maps::{Expected, Folder};
 use crate::proof::answer::Statement;
 use crate::proof::{LeafKind, Standing};
 
-/// The number of the newest statements that are audited. A monitor audits all of them as they arrive.
+/// The number of the newest map commitments that are audited. A monitor audits all of them as they arrive.
 const STATEMENTS_MAX: usize = 100;
 /// The runs of a collection within these limits are built in memory.
 const IN_MEMORY_LEAVES: u64 = 1 << 17;
@@ -39,7 +39,7 @@ pub(crate) struct AuditedLog<'a> {
     pub size: (u64, u64),
 }
 
-/// The statements of a ledger.
+/// Collects and audits the map commitments of a ledger. Messages call them statements.
 #[derive(Default)]
 pub(crate) struct MapCheck {
     seqs: Vec<u64>,
@@ -54,7 +54,7 @@ impl MapCheck {
         }
     }
 
-    /// Runs the checks. `is_sound` says that all leaves were read, and that they have no fault.
+    /// Runs the checks. `is_intact` says that all leaves were read, and that they have no fault.
     pub fn finish(
         self,
         (log, host, options): (&AuditedLog<'_>, &Host, &VerifyOptions),
@@ -107,7 +107,8 @@ impl MapCheck {
             )
         };
         match check() {
-            // The ledger was read before, so this concerns the temporary folder. Without it, no run may be called clean.
+            // The ledger was read before, so this concerns the temporary folder. Without it, no run may be called
+            // clean.
             Err(error)
                 if matches!(error.code(), Code::StorageFailed | Code::StorageFull)
                     && faults.is_empty()
@@ -147,7 +148,7 @@ impl MapCheck {
         Ok(())
     }
 
-    /// Returns a sentence if the statement of the answer `expected` was not audited.
+    /// Returns a sentence if the map commitment of the answer `expected` was not audited.
     fn audit(
         &self,
         (log, host): (&AuditedLog<'_>, &Host),
@@ -208,7 +209,8 @@ fn given(expected: &Expected) -> String {
     format!("the answer given of {} leaves", expected.claim.covered)
 }
 
-/// Returns the ended field, and the records with it that the answer counts.
+/// Compares the caller's answer with the log. Returns the field that marks soft-deleted records, and those of them
+/// that the answer counts.
 fn compare(
     log: &AuditedLog<'_>,
     expected: &Expected,

@@ -8,10 +8,10 @@
 //!                  └─────▶ sums ◀── entries       folder.rs: all other files
 //! ```
 //!
-//! This file chooses the collections of a run. `verify/collection.rs` checks one of them, and `verify/report.rs` has the results.
-//! `recheck.rs` repeats a check whose files can have changed while they were read.
-//! `signatures.rs` checks signatures, `keys.rs` their keys, and `claims.rs` and `kept.rs` data of the caller. `verdict.rs` adds up
-//! the findings.
+//! This file chooses the collections of a run. `verify/collection.rs` checks one of them, and `verify/report.rs` has
+//! the results. `recheck.rs` repeats a check whose files can have changed while they were read. `signatures.rs` checks
+//! signatures, `keys.rs` their keys, and `evidence.rs` and `evidence_check.rs` data of the caller. `verdict.rs` adds
+//! up the findings.
 
 pub(crate) mod claims;
 mod collection;
@@ -59,15 +59,15 @@ pub struct VerifyOptions {
     /// The largest number of threads; 0 means one per processor.
     pub threads: usize,
     /// The trusted keys. After a rotation, an earlier key is enough; the report then names the new one. By default the
-    /// keys in the system collection are used. An attacker who can write to the whole folder can replace those. The logs must
-    /// continue the checkpoints in the file of these keys, and the witnesses that it requires must have signed them.
+    /// keys in the system collection are used. An attacker who can write to the whole folder can replace those. The
+    /// logs must continue the checkpoints in the file of these keys, and the witnesses that it requires must have
+    /// signed them.
     pub verifier_keys: Option<VerifierKeys>,
-    /// Earlier signed checkpoints of any collections, one note after the other. The logs must continue them. Their faults have the
-    /// file name `against`.
+    /// Earlier signed checkpoints of any collections, one note after the other. The logs must continue them. Their
+    /// faults have the file name `against`.
     pub against: Option<String>,
-    /// An earlier receipt. It must be valid, and its leaf must be at the same position in the log. It can also be an answer, whose
-    /// question must give the same result on the log.
-    /// Their faults have the file name `expect`.
+    /// An earlier receipt. It must be valid, and its leaf must be at the same position in the log. It can also be an
+    /// answer, whose query must give the same result on the log. Their faults have the file name `expect`.
     pub expect: Option<Vec<u8>>,
     /// The first block to read, as named by an interrupted run. Needs `collection`. If damage hides
     /// the position of this block, all blocks are read.
@@ -107,13 +107,13 @@ pub(super) struct Verification<'a> {
 struct Run {
     workers: Workers,
     keys: KnownKeys,
-    /// What the caller has brought, with the collection that it is compared with.
+    /// The checkpoints, receipts and answers of the caller, each with the collection that it is compared with.
     held: Vec<(CollectionId, Held)>,
 }
 
 impl Database {
     /// Reads this group once, without noting damaged files. The faults are not certain if the files change meanwhile.
-    /// `only` leaves out the collections with other names.
+    /// `only_names` leaves out the collections with other names.
     #[doc(hidden)]
     pub fn find_faults(
         &self,
@@ -124,7 +124,7 @@ impl Database {
         Verification::new(self, options).read_once(only, &mut Topics::new(), progress)
     }
 
-    /// Notes damaged files of collections. A worker rebuilds those that follow from the ledger.
+    /// Records damaged files of collections. A worker rebuilds those that follow from the ledger.
     #[doc(hidden)]
     pub fn note_damages(&self, report: &VerifyReport) {
         let env = &self.shard.env;

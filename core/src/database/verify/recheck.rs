@@ -1,6 +1,6 @@
-//! Repeats a read-only open or a verification that has found faults in files which can have changed while they were read.
-//! A writer replaces tables, manifests, segments and checkpoints one after the other, so a reader can see files that do
-//! not belong together. Damage is still there in the next attempt, and such a mixture is not.
+//! Repeats a read-only open or a verification that has found faults in files which can have changed while they were
+//! read. A writer replaces tables, manifests, segments and checkpoints one after the other, so a reader can see files
+//! that do not belong together. Damage is still there in the next attempt, and such a mixture is not.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -47,15 +47,15 @@ fn stored_restart_point(vfs: &dyn Vfs, dir: &Path) -> Option<RestartPoint> {
     RestartPoint::load(vfs, dir, SHARD).ok().flatten().map(|(_, restart)| restart)
 }
 
-/// Whether a writer has the folder open, or has replaced the restart point `before`.
+/// Whether a writer has the folder open, or has replaced the restart point `previous`.
 fn was_written(vfs: &dyn Vfs, dir: &Path, before: Option<&RestartPoint>) -> Result<bool> {
     let is_replaced = |now: RestartPoint| before.is_some_and(|before| *before != now);
     Ok(is_locked(vfs, dir)? || stored_restart_point(vfs, dir).is_some_and(is_replaced))
 }
 
 impl Verification<'_> {
-    /// Verifies the collections with faults again, if their files can have changed. A fault stays in `report` if two runs
-    /// in a row find faults in its file. A run that was interrupted is not repeated.
+    /// Verifies the collections with faults again, if their files can have changed. A fault stays in `report` if two
+    /// runs in a row find faults in its file. A run that was interrupted is not repeated.
     pub(super) fn recheck(&self, report: &mut VerifyReport, topics: &mut Topics) -> Result<()> {
         if report.faults.is_empty() || report.interrupted.is_some() || !self.can_have_changed()? {
             return Ok(());

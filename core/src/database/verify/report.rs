@@ -151,8 +151,8 @@ pub struct ErasedBy {
 }
 
 impl VerifyReport {
-    /// Whether the run has ended without a fault, and has proven everything that the caller has asked for. Without keys and files, a
-    /// server's claim is enough. `assessment` has the details.
+    /// Whether the run has ended without a fault, and has proven everything that the caller has asked for. Without
+    /// keys and files, a server's claim is enough. `assessment` has the details.
     pub fn is_clean(&self) -> bool {
         let is_proven = self.assessment.requirements.is_empty()
             || self.assessment.standing() <= Standing::Claimed;
@@ -179,7 +179,8 @@ impl VerifyReport {
     }
 }
 
-/// Adds the fault of [`of_error`], unless `faults` has one of the same file. For files that are also checked as a whole.
+/// Adds the fault of [`error_to_fault`], unless `faults` has one of the same file. For files that are also checked as
+/// a whole.
 pub(in crate::database) fn add_error(
     collection: &str,
     path: &Path,

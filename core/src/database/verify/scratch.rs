@@ -15,8 +15,8 @@ use crate::text::hex;
 
 const FILE_HANDLES: usize = 32;
 
-/// Passes an empty folder to `act`. On a disk, it is encrypted with a key that is never stored, because no erasure would reach
-/// what a crash leaves there.
+/// Passes an empty folder to `action`. On a disk, it is encrypted with a key that is never stored, because no erasure
+/// would reach what a crash leaves there.
 pub(crate) fn in_scratch<T>(
     host: &Host,
     is_in_memory: bool,

@@ -63,7 +63,7 @@ impl KnownKeys {
 /// A root that a signature promises for a size.
 #[derive(Clone, Debug)]
 pub(in crate::database) struct Promise {
-    /// The source of the promise, as worded in a fault.
+    /// The source of this root, as worded in a fault.
     pub what: &'static str,
     /// The file that a fault names.
     pub file: PathBuf,
@@ -81,7 +81,7 @@ impl Promise {
     }
 }
 
-/// The promises about one collection, and the data to check them.
+/// The expected roots of one collection, and the data to check them.
 pub(in crate::database) struct SignatureCheck {
     promises: Vec<Promise>,
     /// The checkpoint in the folder, if its signature is valid.
@@ -181,6 +181,7 @@ impl Verification<'_> {
             let stored = stored.map(|note| note.signed);
             self.compare_with_memory(view, stored, remembered, faults, report);
         }
+        // Collect the roots that the ledger must have.
         if let Some(Signed { size, root }) = check.note {
             check.promises.push(Promise::new("the checkpoint", path, size, root));
         }
@@ -272,7 +273,7 @@ impl Verification<'_> {
 }
 
 impl SignatureCheck {
-    /// Adds promises from the caller.
+    /// Adds the roots that the caller expects.
     pub fn promised(&mut self, promises: impl IntoIterator<Item = Promise>) {
         self.promises.extend(promises);
     }
@@ -303,8 +304,7 @@ impl SignatureCheck {
         self.note.map_or(0, |note| note.size)
     }
 
-    /// Compares every promise with the computed roots. Returns the number of leaves under a valid
-    /// signature.
+    /// Compares every expected root with the computed one. Returns the number of leaves under a valid signature.
     pub fn finish(
         self,
         verification: &Verification<'_>,
@@ -316,7 +316,8 @@ impl SignatureCheck {
     ) -> Result<Option<u64>> {
         let name = &view.descriptor.name;
         let roots = Roots::new(view, summary, &self.sizes())?;
-        // The promises can be newer than `view`, and a follower writes its blocks after it learns of their signatures.
+        // The expected roots can be newer than `view`, and a follower writes its blocks after it learns of their
+        // signatures.
         let state = verification.shard.snapshot();
         let now = state.collections.get(&view.collection.id).unwrap_or(view);
         let end_seq = now.end_seq.max(view.collection.ledger.position().end_seq);
@@ -482,7 +483,7 @@ impl<'a> Roots<'a> {
     }
 }
 
-/// The roots at the ends of sealed blocks that are only in the log. `edge` is the frontier at the
+/// The roots at the ends of sealed blocks that are only in the log. `frontier` is the tree at the
 /// end of the ledger.
 fn roots_of_replayed(view: &View, mut edge: Frontier) -> Result<Vec<(u64, Hash)>> {
     let open = &view.collection;

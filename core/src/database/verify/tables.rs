@@ -118,7 +118,7 @@ impl Verification<'_> {
     }
 }
 
-/// What the entries of some tables must be.
+/// Decides whether the entries of the key tables, or of an index, are correct.
 pub(in crate::database) trait Rules: Sync {
     /// What a fault says about a wrong entry.
     const WRONG: &'static str;

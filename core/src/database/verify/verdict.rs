@@ -151,8 +151,8 @@ impl VerifyReport {
         Ok(())
     }
 
-    /// Adds the warnings of the signed checkpoint of a log. A run over all collections names the drops itself, and kept
-    /// checkpoints expose them.
+    /// Adds the warnings of the signed checkpoint of a log. A run over all collections names the drops itself, and
+    /// kept checkpoints expose them.
     pub(crate) fn assess_note(&mut self, options: &VerifyOptions, note: &str) {
         let Some(keys) = &options.verifier_keys else { return };
         self.assessment.signers(keys, note);
@@ -177,7 +177,8 @@ impl VerifyReport {
         }
     }
 
-    /// The report as a server sends it to a client that checks nothing itself. Everything that the server has proven is its claim.
+    /// The report as a server sends it to a client that checks nothing itself. Everything that the server has proven
+    /// is its claim.
     #[doc(hidden)]
     pub fn into_claim(mut self) -> Self {
         let proven = self.assessment.requirements.iter_mut().filter(|it| it.standing == Proven);

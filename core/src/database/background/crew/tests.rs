@@ -17,7 +17,8 @@ use crate::{Code, Db, Durability, Options, Tuning, doc};
 
 const MEMORY_BYTES: u64 = 4 << 20;
 
-/// Options for databases that share 4 MiB and at most `threads` threads. Memtables are only flushed because of the budget.
+/// Options for databases that share 4 MiB and at most `threads` threads. Memtables are only flushed because of the
+/// budget.
 fn shared(threads: u64) -> Options {
     let mut tuning = Tuning::for_memory(64 << 20);
     tuning.memory_bytes = MEMORY_BYTES;

@@ -1,7 +1,7 @@
 //! The catalog of a direct backup, and the decisions about what to send. Nothing here accesses the bucket.
 //!
-//! Each reason to send something again removes pieces from the catalog. So the work that is left is always its gaps, and an
-//! unfinished catalog is all that the next attempt needs to continue.
+//! Each reason to send something again removes pieces from the catalog. So the work that is left is always its gaps,
+//! and an unfinished catalog is all that the next attempt needs to continue.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -15,7 +15,8 @@ use crate::disk::fields::{Field, fields};
 use crate::host::trusted::ClockMark;
 use crate::proof::Positions;
 
-/// A shorter piece at the end of a log is sent again with the next blocks. Otherwise each backup would add a small object.
+/// A shorter piece at the end of a log is sent again with the next blocks. Otherwise each backup would add a small
+/// object.
 const PIECE_BYTES_MIN: u64 = 256 << 10;
 
 /// All pieces and states of a backup.
@@ -30,7 +31,7 @@ pub struct Catalog {
 /// The log of one collection.
 #[derive(Clone, Debug)]
 pub struct SentLog {
-    /// The collection at the last cut that had it. The pieces lack the documents that were erased until then.
+    /// The collection at the last snapshot that had it. The pieces lack the documents that were erased until then.
     pub original: Original,
     /// By the position of their first leaves.
     pub pieces: BTreeMap<u64, Piece>,
@@ -47,10 +48,10 @@ pub struct Piece {
     pub object: StoredObject,
 }
 
-/// What the object of a piece has.
+/// The content of the object of a piece.
 #[derive(Clone, Debug)]
 pub enum Form {
-    /// Leaves.
+    /// The leaves of the blocks, with their documents.
     Leaves,
     /// The reference to an archived segment.
     Reference,
@@ -87,7 +88,7 @@ impl Piece {
 #[derive(Clone, Debug)]
 pub struct ListedState {
     pub is_partial: bool,
-    /// See [`digest_of`].
+    /// See [`snapshot_digest`].
     pub sha256: String,
     pub object: StoredObject,
 }
@@ -117,7 +118,7 @@ pub fn digest_of(state: &Originals) -> String {
 }
 
 impl SentLog {
-    /// Continues with the collection of a later cut, whose new leaves have `erased` these records.
+    /// Continues with the collection of a later snapshot, whose new leaves have `erased` these records.
     pub fn advance(&mut self, original: Original, erased: &Positions) {
         if original.is_purged() && !self.original.is_purged() {
             self.pieces.clear();
@@ -150,15 +151,15 @@ impl SentLog {
 }
 
 impl Catalog {
-    /// The time under which `cut` is listed. It replaces the newest state if nothing has changed, and is later than it otherwise.
-    /// The time of a cut alone does not ensure this, because the groups have different clocks.
+    /// The time under which `snapshot` is listed. It replaces the newest state if nothing has changed, and is later
+    /// than it otherwise. The time of a snapshot alone does not ensure this, because the groups have different clocks.
     pub fn time_of(&self, cut: &Originals) -> i64 {
         let Some((last_us, last)) = self.states.last_key_value() else { return cut.time_us };
         let is_same = last.sha256 == digest_of(cut) && last.is_partial == cut.partial.is_some();
         cut.time_us.max(last_us + i64::from(!is_same))
     }
 
-    /// Removes the states that `keep` does not include.
+    /// Removes the states that `retention` does not include.
     pub fn thin_out(&mut self, keep: &Keep) {
         let times = |is_partial: bool| -> BTreeSet<i64> {
             let states = self.states.iter().filter(|(_, state)| state.is_partial == is_partial);

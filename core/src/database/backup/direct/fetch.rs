@@ -1,8 +1,8 @@
-//! Restores a direct backup. The pieces of the needed logs become a backup folder, which hashes each block again. The ordinary
-//! restore continues from there.
+//! Restores a direct backup. The pieces of the needed logs become a backup folder, which hashes each block again. The
+//! ordinary restore continues from there.
 //!
-//! If the bucket fails for some time, or if the next backup deletes a piece, the fetch continues with the newest catalog. Logs only
-//! grow, so it keeps its state and all blocks that it has.
+//! If the bucket fails for some time, or if the next backup deletes a piece, the fetch continues with the newest
+//! catalog. Logs only grow, so it keeps its state and all blocks that it has.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -54,6 +54,7 @@ struct Fetch<'a> {
 /// What a fetch has received so far.
 #[derive(Default)]
 struct Received {
+    /// The chosen state, and the folder that receives its logs. `None` until a catalog has been read.
     begun: Option<(SentState, Mirror)>,
     /// When the last piece or the first head was received, in monotonic microseconds.
     last_us: Option<u64>,
@@ -62,8 +63,8 @@ struct Received {
 }
 
 impl Options {
-    /// [`Options::restore_given`] for the direct backup in `bucket`. It is fetched into the new folder `folder`, which the caller
-    /// removes.
+    /// [`Options::restore_given`] for the direct backup in `bucket`. It is fetched into the new folder `folder`, which
+    /// the caller removes.
     #[doc(hidden)]
     pub fn restore_direct(
         &self,
@@ -118,8 +119,8 @@ impl Options {
         Ok(self.restore_source(source, dir, blocks, &scope)?.with_gap(state.time_us, time))
     }
 
-    /// Fetches the logs of the first state after `time`, and returns their state at this time. Returns `None` if a stored state has
-    /// to be restored instead. A later fetch into `folder` continues this one.
+    /// Fetches the logs of the first state after `time`, and returns their state at this time. Returns `None` if a
+    /// stored state has to be restored instead. A later fetch into `folder` continues this one.
     fn fetch_moment<'a>(
         &self,
         bucket: &dyn Bucket,
@@ -161,8 +162,8 @@ impl Options {
         }))
     }
 
-    /// Restores the further group of these options into `dir`, as the incarnation `incarnation`. The backup is fetched into the new
-    /// folder `folder`, which the caller removes.
+    /// Restores the group of these options, which is not group 0, into `dir`. Its logs get `generation`. The backup is
+    /// fetched into the new folder `folder`, which the caller removes.
     #[cfg(all(feature = "cluster", feature = "client"))]
     pub(crate) fn restore_group(
         &self,
@@ -228,6 +229,7 @@ impl<'a> Fetch<'a> {
         mirror.finish_copy(newest, described)?;
         let (_, whole) = load_backup(&*self.options.host.vfs, self.folder)?;
 
+        // The restore ends each log where the chosen state ends it.
         let mut promised = RestartPoint {
             last_time_us: originals.time_us,
             clock,

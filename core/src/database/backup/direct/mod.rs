@@ -1,7 +1,7 @@
 //! A direct backup: the leader of each group sends its blocks to a bucket, and no machine keeps a copy.
 //!
 //! ```text
-//!   cut ──▶ the catalog drops outdated pieces ──▶ the leaders fill its gaps ──▶ state, catalog ──▶ the caller stores the head
+//!   snapshot ──▶ catalog drops outdated pieces ──▶ leaders fill its gaps ──▶ state, catalog ──▶ caller stores the head
 //!    ▲                                                     │
 //!    └── a document was erased, or a collection has moved ─┘
 //! ```
@@ -9,12 +9,12 @@
 //! | term | meaning |
 //! |---|---|
 //! | piece | an object with some whole blocks of one log, or with a reference to them. Leaves are the same on each replica and in each group |
-//! | state | an object that names the end of each log at one cut |
+//! | state | an object that names the end of each log at one consistent snapshot |
 //! | catalog | an object that names all pieces and states |
 //! | head | the name of the catalog, and the key of all objects |
 //!
-//! Objects never change. So a run has no effect until its caller stores the new head, and deletes the objects that are not used
-//! any more. `blockdb_storage::backup` does this. `docs/internals/format/buckets.md` has the bytes.
+//! Objects never change. So a run has no effect until its caller stores the new head, and deletes the objects that are
+//! not used any more. `blockdb_storage::backup` does this. `docs/internals/format/buckets.md` has the bytes.
 
 pub(crate) mod catalog;
 mod fetch;
@@ -39,12 +39,12 @@ use crate::disk::encryption::WrappedKey;
 use crate::error::Result;
 use objects::StoredObject;
 
-/// The place of a direct backup. All methods block. `unavailable` means that they may succeed later.
+/// The object store of a direct backup. All methods block. `unavailable` means that they may succeed later.
 pub trait Bucket: Debug {
     /// The address with which other nodes open it.
     fn address(&self) -> &str;
 
-    /// The head of the newest backup. Fails with `not_found` if the place has no backup.
+    /// The head of the newest backup. Fails with `not_found` if the bucket has no backup.
     fn head(&self) -> Result<Head>;
 
     /// The content of each of these objects. `None` for one that does not exist.

@@ -20,7 +20,8 @@ const EXPANSION_MAX: u64 = 256;
 /// An object in the bucket.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredObject {
-    /// Its name, which ends with `/` and the SHA-256 of its content. For a copy from the archive, that of its name there.
+    /// Its name, which ends with `/` and the SHA-256 of its content. For a copy from the archive, that of its name
+    /// there.
     pub name: String,
     /// Its length.
     pub bytes: u64,
@@ -65,13 +66,15 @@ impl Packer {
 #[derive(Debug)]
 pub struct Unpacker<'a> {
     bucket: &'a dyn Bucket,
-    /// The newest backup when the reading began. `None` if its objects cannot be deleted meanwhile, or if this fails anyway.
+    /// The newest backup when the reading began. `None` if its objects cannot be deleted meanwhile, or if this fails
+    /// anyway.
     newest: Option<&'a Head>,
     pub key: Option<BackupKey>,
 }
 
 impl<'a> Unpacker<'a> {
-    /// Opens the key of the backup `head`. If it `is_newest`, a missing object is only a fault while no other one has replaced it.
+    /// Opens the key of the backup `head`. If it `is_newest`, a missing object is only a fault while no other one has
+    /// replaced it.
     pub fn new(
         host: &Host,
         bucket: &'a dyn Bucket,

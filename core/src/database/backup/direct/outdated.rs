@@ -1,5 +1,6 @@
-//! Removes documents from the pieces of a backup without the database. Usually a leader sends such a piece again. If its ledger or its
-//! archive has lost these leaves, the backup has their last copy, and must neither drop it nor keep the erased documents.
+//! Removes documents from the pieces of a backup without the database. Usually a leader sends such a piece again. If
+//! its ledger or its archive has lost these leaves, the backup has their last copy, and must neither drop it nor keep
+//! the erased documents.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -21,7 +22,7 @@ use crate::shard::placement::carried::CarriedLeaf;
 /// The pieces of the last backup, and what was erased since.
 #[derive(Debug)]
 pub(super) struct Outdated<'a> {
-    /// It has their key.
+    /// Has the key of the last backup.
     pub unpacker: Unpacker<'a>,
     pub logs: BTreeMap<CollectionId, SentLog>,
     pub erased: BTreeMap<CollectionId, Positions>,
@@ -46,7 +47,8 @@ pub(super) fn leaves_of(
 }
 
 impl Outdated<'_> {
-    /// Fills the gaps of `logs` with its sound pieces, without the erased documents. Returns whether it has added one.
+    /// Fills the gaps of `logs` with the intact previous pieces, without the erased documents. Returns whether it has
+    /// added one.
     pub fn fill(
         &self,
         host: &Host,

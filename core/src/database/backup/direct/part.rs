@@ -1,6 +1,8 @@
-//! The work of one group for a direct backup. Any replica that has the cut can do it, so a change of the leader only repeats a call.
+//! The work of one group for a direct backup. Any replica that has the blocks of the snapshot can do it, so a change
+//! of the leader only repeats a call.
 //!
-//! `conflict` means that a collection has left the group or was purged after the cut. The backup then needs a later cut.
+//! `conflict` means that a collection has left the group or was purged after the snapshot. The backup then needs a
+//! later snapshot.
 
 use bytes::Bytes;
 
@@ -26,7 +28,7 @@ const CALL_BYTES: usize = 32 << 20;
 /// About the size of a leaf without its body.
 const LEAF_BYTES: usize = 128;
 
-/// The end of a log at a cut.
+/// The end of a log at a snapshot.
 #[derive(Clone, Copy, Debug)]
 pub struct LogEnd {
     pub id: CollectionId,
@@ -35,7 +37,7 @@ pub struct LogEnd {
     pub is_purged: bool,
 }
 
-/// A log that has changed since an earlier cut.
+/// A log that has changed since an earlier snapshot.
 #[derive(Clone, Copy, Debug)]
 pub struct Growth {
     pub before: LogEnd,
@@ -57,7 +59,7 @@ pub struct Delivery {
     pub pieces: Vec<(CollectionId, u64, Piece)>,
     /// The number of their blocks.
     pub blocks: u64,
-    /// Whether they may lack documents that were erased after the cut.
+    /// Whether they may lack documents that were erased after the snapshot.
     pub lacks_documents: bool,
 }
 
@@ -68,8 +70,8 @@ fields! {
     Delivery { pieces, blocks, lacks_documents }
 }
 
-/// The runs of earlier records that a log has erased while it grew, and the number of its archived leaves. `None` if it does not
-/// continue the earlier log.
+/// The runs of earlier records that a log has erased while it grew, and the number of its archived leaves. `None` if
+/// it does not continue the earlier log.
 pub type Examined = Option<(Vec<(u64, u64)>, u64)>;
 
 impl LogEnd {
@@ -119,7 +121,7 @@ pub fn examine(shard: &Shard, Growth { before, now }: &Growth) -> Result<Examine
     })
 }
 
-/// The records from `first_seq` until `end_seq` that are erased by the leaves whose positions are `wanted`.
+/// The records from `first_seq` until `end_seq` that are erased by the leaves whose positions pass `is_selected`.
 fn erased_by(
     collection: &OpenCollection,
     wanted: impl Fn(u64) -> bool,
@@ -136,8 +138,8 @@ fn erased_by(
     Ok(erased)
 }
 
-/// Makes pieces for the first of the `gaps`. Returns them, and the objects that the caller has to store. With `copies_to`, archived
-/// segments are copied to this bucket. Otherwise the pieces refer to them.
+/// Makes pieces for the first of the `gaps`. Returns them, and the objects that the caller has to store. With
+/// `copy_bucket`, archived segments are copied to this bucket. Otherwise the pieces refer to them.
 pub fn pack(
     shard: &Shard,
     packer: &Packer,
@@ -217,7 +219,8 @@ impl Packing<'_> {
         }
     }
 
-    /// `None` if the service does not make a sound copy. Reading the leaves then shows whether the object is damaged.
+    /// `None` if the service does not make an intact copy. Reading the leaves then shows whether the object is
+    /// damaged.
     fn copy_object(
         &mut self,
         gap: &Gap,

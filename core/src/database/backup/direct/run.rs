@@ -33,14 +33,14 @@ const PROGRESS_US: u64 = 300 * 1_000_000;
 
 /// The leaders of the groups of a database.
 pub trait Leaders {
-    /// Ends all blocks in one cut, except in the groups `without`.
+    /// Takes a consistent snapshot of all groups except `skipped_groups`. This ends their blocks.
     fn cut(&self, without: &[u32]) -> Result<Originals>;
 
-    /// Lets a group [examine](part::examine) logs.
+    /// Lets a group compare logs with their earlier ends.
     fn examine(&self, group: u32, growths: Vec<Growth>) -> Result<Vec<Examined>>;
 
-    /// Lets groups [pack](part::pack) and store their first gaps, all at the same time. With `refers`, they do not copy archived
-    /// segments.
+    /// Lets groups pack and store their first gaps, all at the same time. With `uses_references`, they do not copy
+    /// archived segments.
     fn send(
         &self,
         bucket: &dyn Bucket,
@@ -89,7 +89,7 @@ impl BackupManager<'_> {
     ///
     /// - `integrity_violation`: the backup has records that this database does not have;
     /// - `corrupt`: a block of the database, or the catalog of the backup is damaged;
-    /// - `unavailable`: the bucket or a group does not answer.
+    /// - `unavailable`: the bucket or a group does not respond.
     pub fn send_direct(&self, attempt: &Attempt<'_>) -> Result<Sent> {
         self.scope.check_writable()?;
         match self.scope.other_groups() {
@@ -126,8 +126,9 @@ struct Run<'a> {
     packer: Packer,
     wrapped_key: Option<WrappedKey>,
     report: BackupReport,
-    /// Whether the last backup has references, and whether this one replaces its copies of archived segments by them.
+    /// Whether the last backup has references to archived segments.
     has_references: bool,
+    /// Whether this backup replaces its copies of archived segments by references.
     refers: bool,
     /// Whether all leaders can copy archived segments. Earlier versions always refer to them.
     can_copy: bool,
@@ -218,7 +219,7 @@ impl<'a> Run<'a> {
         Ok(run)
     }
 
-    /// Takes cuts until the pieces are complete for one of them.
+    /// Takes snapshots until the pieces are complete for one of them.
     fn complete(&mut self) -> Result<Sent> {
         let known: BTreeSet<CollectionId> = self.catalog.logs.keys().copied().collect();
         let mut left_out = BTreeSet::new();
@@ -231,11 +232,12 @@ impl<'a> Run<'a> {
             match advanced.and_then(|()| self.drop_references(&cut)).and_then(|()| self.fill(&cut))
             {
                 Ok(true) => return self.finish(cut),
-                // A restored database must have the erasure of each missing document. The next cut contains it.
+                // A restored database must have the erasure of each missing document. The next snapshot contains it.
                 Ok(false) => {}
                 Err(error) if error.code() == Code::Conflict => {}
                 Err(error) if has_advanced && is_lost(&error) && self.fill_from_outdated()? => {}
                 Err(error) => {
+                    // Skip a damaged collection if it is purged and no earlier backup has it.
                     let bucket = Path::new(self.attempt.bucket.address());
                     let logs = self.catalog.logs.iter();
                     let mut ids = logs
@@ -254,7 +256,8 @@ impl<'a> Run<'a> {
         Err(Error::new(Code::Unavailable, detail))
     }
 
-    /// Fills gaps from the last backup, after a leader has failed to read their leaves. Returns whether it has filled one.
+    /// Fills gaps from the last backup, after a leader has failed to read their leaves. Returns whether it has filled
+    /// one.
     fn fill_from_outdated(&mut self) -> Result<bool> {
         // A backup with references must not hide that an object is lost.
         let Some(outdated) = self.outdated.take().filter(|_| !self.refers) else {
@@ -263,7 +266,8 @@ impl<'a> Run<'a> {
         outdated.fill(&self.env.host, self.attempt.bucket, &self.packer, &mut self.catalog.logs)
     }
 
-    /// Checks that the logs of `cut` continue those in the catalog, and removes the pieces that have to be sent again.
+    /// Checks that the logs of `snapshot` continue those in the catalog, and removes the pieces that have to be sent
+    /// again.
     fn advance(&mut self, cut: &Originals) -> Result<()> {
         let attempt = self.attempt;
         let mismatch = |what: String| newer(Path::new(attempt.bucket.address()), what);
@@ -276,6 +280,7 @@ impl<'a> Run<'a> {
                 return Err(mismatch(format!("collection {name:?} is missing")));
             }
         }
+        // Find the logs that their leaders have to compare with the catalog.
         let mut changed = BTreeMap::<u32, Vec<(Growth, &Original)>>::new();
         for (group, original) in &cut.collections {
             let now = LogEnd::of(original);
@@ -283,7 +288,8 @@ impl<'a> Run<'a> {
             let log = self.catalog.logs.entry(now.id).or_insert_with(new);
             log.pieces.retain(|_, piece| is_held(attempt, &piece.object));
             let before = LogEnd::of(&log.original);
-            // Segments can move to the archive and back while a log stays the same. Sending one piece again would save little.
+            // Segments can move to the archive and back while a log stays the same. Sending one piece again would save
+            // little.
             match before.head == now.head && log.pieces.len() < 2 {
                 true => log.advance(original.clone(), &Positions::default()),
                 false => {
@@ -291,6 +297,7 @@ impl<'a> Run<'a> {
                 }
             }
         }
+        // Remove the pieces whose records were erased or archived since.
         for (group, all) in &changed {
             for some in all.chunks(LOGS_OF_CALL_MAX) {
                 let growths = some.iter().map(|(growth, _)| *growth).collect();
@@ -317,8 +324,9 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Removes the references that this backup must not keep: all of them if it has copies. Otherwise those that do not name the current
-    /// objects of this database. Their leaders then send them again, and fail if an object is lost.
+    /// Removes the references that this backup must not keep: all of them if it has copies. Otherwise those that do
+    /// not name the current objects of this database. Their leaders then send them again, and fail if an object is
+    /// lost.
     fn drop_references(&mut self, cut: &Originals) -> Result<()> {
         let archive = &self.env.archive;
         let bucket = self.attempt.bucket;
@@ -354,7 +362,7 @@ impl<'a> Run<'a> {
         self.catalog.logs.get_mut(&id).expect("`advance` has added all logs of the cut")
     }
 
-    /// Lets the leaders send all gaps. Returns false if pieces may lack documents that were erased after the cut.
+    /// Lets the leaders send all gaps. Returns false if pieces may lack documents that were erased after the snapshot.
     fn fill(&mut self, cut: &Originals) -> Result<bool> {
         let mut queues = BTreeMap::<u32, VecDeque<Gap>>::new();
         for (group, original) in &cut.collections {
@@ -416,7 +424,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Stores the state of `cut`, and the catalog with it.
+    /// Stores the state of `snapshot`, and the catalog with it.
     fn finish(&mut self, mut cut: Originals) -> Result<Sent> {
         // From now on the catalog has the new state, so it must not be stored as progress.
         self.has_progress = false;

@@ -1,4 +1,5 @@
-//! Replaces a lost catalog. The states are found among the objects of the bucket, and the database sends all pieces again.
+//! Replaces a lost catalog. The states are found among the objects of the bucket, and the database sends all pieces
+//! again.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Scrubs a direct backup. Objects never change, and those of later backups have later names. So a pass in the order of the names
-//! reads each object once, also if backups replace the catalog meanwhile.
+//! Scrubs a direct backup. Objects never change, and those of later backups have later names. So a pass in the order
+//! of the names reads each object once, also if backups replace the catalog meanwhile.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,9 @@
-//! Lets the copy of a monitor keep documents that the server has removed, because a rule protects them or the owner wants a delay.
+//! Lets the copy of a monitor keep documents that the server has removed, because a rule protects them or the owner
+//! wants a delay.
 //!
-//! The logs of the copy still have each erasure and each drop, so its newest state lacks these documents. The folder also stores the
-//! state before the removal, and a file `kept` in the folder of the collection. Because of this file, a restore of that state does not
-//! repeat the removal.
+//! The logs of the copy still have each erasure and each drop, so its newest state lacks these documents. The folder
+//! also stores the state before the removal, and a file `kept` in the folder of the collection. Because of this file,
+//! a restore of that state does not repeat the removal.
 
 use std::collections::BTreeMap;
 
@@ -20,10 +21,11 @@ use crate::ledger::{Ledger, Slot, StoredLeaf};
 use crate::proof::{Erasure, LeafKind, Positions};
 use crate::shard::read::find::encoded;
 
-/// The file with the erased records that still have their documents, as a JSON list of runs. A purge waits while it exists.
+/// The file with the erased records that still have their documents, as a JSON list of runs. A purge waits while it
+/// exists.
 const FILE: &str = "kept";
 
-/// The removals from one collection that a copy does not follow yet. Each of them also delays a purge.
+/// The removals from one collection that are not yet carried out in a copy. Each of them also delays a purge.
 #[derive(Clone, Debug, Default)]
 pub struct Kept {
     /// The erased records.
@@ -37,7 +39,8 @@ pub struct Kept {
 }
 
 impl Copy {
-    /// The erased records of a collection whose documents the folder keeps. `None` if it keeps nothing, and so follows a purge.
+    /// The erased records of a collection whose documents the folder keeps. `None` if it keeps nothing, and so follows
+    /// a purge.
     pub(in crate::database::backup) fn kept(&self, id: CollectionId) -> Result<Option<Positions>> {
         let path = self.folder(id).join(FILE);
         let Some(bytes) = read_found(&*self.vfs, &path, usize::MAX)? else { return Ok(None) };
@@ -55,14 +58,15 @@ impl Copy {
 }
 
 impl Mirror {
-    /// Makes all whole blocks durable and a part of the backup. Removes the documents whose erasure or purge is in the logs, except
-    /// for `kept`. A log that lacks the erasure leaf of a missing document keeps its earlier end.
+    /// Makes all whole blocks durable and a part of the backup. Removes the documents whose erasure or purge is in the
+    /// logs, except for `deferred`. A log that lacks the erasure leaf of a missing document keeps its earlier end.
     ///
     /// If the folder keeps more documents than before, this also returns the time of the state that has them.
     pub fn finish_keeping(
         mut self,
         mut kept: BTreeMap<CollectionId, Kept>,
     ) -> Result<(BackupReport, Option<Timestamp>)> {
+        // Decide which documents each collection retains.
         let has_drop =
             kept.values().any(|it| it.is_dropped) && !self.restart.collections.is_empty();
         let before = if has_drop { self.descriptors()? } else { BTreeMap::new() };
@@ -99,7 +103,8 @@ impl Mirror {
         Ok((self.finish()?, state))
     }
 
-    /// Those of `wanted` whose documents the stored state has, and whether some of them are not in `known`.
+    /// Those of `requested` whose documents the stored state has, and whether some of them are not in
+    /// `already_retained`.
     fn with_documents(
         &self,
         id: CollectionId,

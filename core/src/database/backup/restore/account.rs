@@ -10,7 +10,7 @@ use crate::document::Timestamp;
 use crate::error::Result;
 
 impl RestoreReport {
-    /// Adds a warning if the restored state, that of `state_us`, is from before the `wanted` time.
+    /// Adds a warning if the restored state, that of `state_us`, is from before `requested_time`.
     pub(in crate::database::backup) fn with_gap(
         mut self,
         state_us: i64,
@@ -27,7 +27,8 @@ impl RestoreReport {
         self
     }
 
-    /// Names the collections that were dropped, purged or created between the `restored` descriptors and the `newest` ones.
+    /// Names the collections that were dropped, purged or created between the `restored` descriptors and the `newest`
+    /// ones.
     pub(super) fn note_collections(
         &mut self,
         restored: &BTreeMap<CollectionId, Descriptor>,
@@ -50,7 +51,8 @@ impl RestoreReport {
         }
     }
 
-    /// Subtracts the erased records of the restored `database` from the counts, and names those that were erased after its state.
+    /// Subtracts the erased records of the restored `database` from the counts, and names those that were erased after
+    /// its state.
     pub(super) fn count_readable(&mut self, database: &Database) -> Result<()> {
         let state = database.shard.snapshot();
         for restored in &mut self.collections {

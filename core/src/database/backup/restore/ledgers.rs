@@ -126,7 +126,7 @@ impl Options {
         let target = Copy::new(&self.host, dir, segment_bytes).with_archive(&archive);
         target.store(&next, system_id)?;
 
-        // Copy one ledger after the other, and collect their ends in the restart point `next`.
+        // Copy one ledger after the other, and collect their ends in the new restart point.
         let time = Timestamp::from_micros(promised.last_time_us).to_string();
         let lacks = promised.partial.as_ref().map(partial::lacking);
         let mut report = RestoreReport { time, lacks, ..RestoreReport::default() };
@@ -292,7 +292,8 @@ impl Options {
 
         // Open the restored database, and commit the changes that need a running engine.
         let repair = losses.has_holes().then_some(RepairScope::All);
-        // A revoked key must sign nothing, and the database does not know its replacement yet. The new folder has no keys.
+        // A revoked key must sign nothing, and the database does not know its replacement yet. The new folder has no
+        // keys.
         let keys = if revocations.has_keys { KeySource::Folder } else { self.keys.clone() };
         let options = Options {
             create: false,
@@ -343,7 +344,7 @@ impl Options {
         })
     }
 
-    /// An incarnation that no log of this database has had, here or in copies that continued after
+    /// A log generation that no log of this database has had, here or in copies that continued after
     /// the backup. Other copies add one per dropped collection, while the clock in milliseconds
     /// grows much faster.
     fn next_incarnation(&self, descriptors: &BTreeMap<CollectionId, Descriptor>) -> u64 {

@@ -1,5 +1,5 @@
-//! What a restore could not bring back. It creates the database with all that is intact, and then fails with this list, so that
-//! the caller does not take the result for complete.
+//! What a restore could not bring back. It creates the database with all that is intact, and then fails with this
+//! list, so that the caller does not take the result for complete.
 
 use std::path::Path;
 
@@ -24,7 +24,7 @@ pub(super) struct Losses {
 }
 
 impl Losses {
-    /// Notes the damage of a collection that is restored with holes.
+    /// Records the damage of a collection that is restored with holes.
     pub fn note_holes(&mut self, cause: Error) {
         self.has_holes = true;
         self.cause.get_or_insert(cause);
@@ -35,7 +35,7 @@ impl Losses {
         self.has_holes
     }
 
-    /// Notes the leaves that the first opening could not read.
+    /// Records the leaves that the first opening could not read.
     pub fn note_unreadable(&mut self, repaired: &RepairedCollection) {
         let lost = Positions::from_runs(
             repaired
@@ -60,7 +60,7 @@ impl Losses {
         }
     }
 
-    /// Notes that the collection `name` ends with `end_seq`, because of `cause`.
+    /// Records that the collection `name` ends with `end_seq`, because of `cause`.
     pub fn note_end(&mut self, name: &str, end_seq: u64, cause: Error) {
         self.cause.get_or_insert(cause);
         self.damaged.push(match end_seq {
@@ -69,14 +69,15 @@ impl Losses {
         });
     }
 
-    /// Notes that the documents of `records` records were erased after the state of the backup.
+    /// Records that the documents of `records` records were erased after the state of the backup.
     pub fn note_erased(&mut self, name: &str, records: u64) {
         if records > 0 {
             self.erased.push(format!("the documents of {records} records of {name:?}"));
         }
     }
 
-    /// Returns the error for the restore into `dir`, if something is missing. With `accepts_erased`, erased documents are only returned.
+    /// Returns the error for the restore into `dir`, if something is missing. With `accepts_erased`, erased documents
+    /// are only returned.
     pub fn finish(self, dir: &Path, accepts_erased: bool) -> Result<Option<String>> {
         let erased = (!self.erased.is_empty()).then(|| {
             format!(

@@ -1,7 +1,8 @@
 //! The state of a database at a moment between two backups.
 //!
-//! In one group, all leaves of a transaction have the same commit time, and the times of a log never decrease. So the leaves up to
-//! a time are a state that the database really had. Several groups have several clocks, so only their stored states are consistent.
+//! In one group, all leaves of a transaction have the same commit time, and the times of a log never decrease. So the
+//! leaves up to a time are a state that the database really had. Several groups have several clocks, so only their
+//! stored states are consistent.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,8 +18,8 @@ use crate::shard::background::restart::RestartPoint;
 use crate::shard::placement::directory::Directory;
 
 impl StoredState<'_> {
-    /// Returns the state at `time`, which is before the end of the ledgers, for a restore into `dir`. Its logs can end within a block.
-    /// Returns `None` if the database had several groups then, or if the backup lacks one of its logs.
+    /// Returns the state at `time`, which is before the end of the ledgers, for a restore into `dir`. Its logs can end
+    /// within a block. Returns `None` if the database had several groups then, or if the backup lacks one of its logs.
     pub(in crate::database::backup) fn at_moment(
         &self,
         options: &Options,

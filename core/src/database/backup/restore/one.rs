@@ -1,4 +1,5 @@
-//! Copies one ledger of a backup into the new database: block by block, or, if parts of it are lost, with holes or up to the first of them.
+//! Copies one ledger of a backup into the new database: block by block, or, if parts of it are lost, with holes or up
+//! to the first of them.
 
 use super::erasures_from;
 use super::losses::Losses;
@@ -22,19 +23,19 @@ pub(super) struct OneLedger<'a> {
     pub from: &'a Ledger,
     /// The number of leaves to restore. The last one can be within a block.
     pub end_seq: u64,
-    /// The time by which its segments are due to move there. `None` if they stay local.
+    /// The current time, which decides which segments move to the archive. `None` if all stay local.
     pub now_us: Option<i64>,
     /// Which errors mean that bytes are lost. `None` if the restore has to fail then.
     pub is_lost: Option<&'a dyn Fn(&Error) -> bool>,
-    /// Why `from` ends early, if a part of the backup is lost.
+    /// Why `source` ends early, if a part of the backup is lost.
     pub shortened: Option<&'a Error>,
-    /// Whether the collection is purged, and whether its objects are. If only these are, they were purged after the backup. The
-    /// records that the backup has itself are restored then.
+    /// Whether the collection is purged, and whether its objects are. If only these are, they were purged after the
+    /// backup. The records that the backup has itself are restored then.
     pub is_purged: bool,
     pub has_purged_objects: bool,
 }
 
-/// The result.
+/// The end of a restored ledger, and its missing parts.
 #[derive(Default)]
 pub(super) struct Restored {
     pub end: LedgerPosition,
@@ -42,14 +43,15 @@ pub(super) struct Restored {
     pub holes: Positions,
     /// If later leaves are lost: the records without a document, whose erasures may be among them.
     pub cut: Option<Positions>,
-    /// The records that lack their document, although no erasure in the backup names them. A backup has such records if its files
-    /// were copied while a run erased documents.
+    /// The records that lack their document, although no erasure in the backup names them. A backup has such records
+    /// if its files were copied while a run erased documents.
     pub unexplained: Positions,
 }
 
 impl OneLedger<'_> {
     /// Copies all that is intact, and adds the rest to `losses`.
     pub fn copy(&self, losses: &mut Losses) -> Result<Restored> {
+        // First try to copy all blocks.
         let was_purged = self.has_purged_objects && !self.is_purged;
         let copied = match self.shortened {
             Some(cause) => Err(cause.again()),
@@ -70,7 +72,8 @@ impl OneLedger<'_> {
             return Err(explain_outage(cause));
         };
 
-        // Only the end of the whole ledger is known without reading its blocks.
+        // Then try to copy the ledger with holes. Only the end of the whole ledger is known without reading its
+        // blocks.
         let end = self.from.position();
         if self.shortened.is_none() && !self.is_purged && self.end_seq == end.end_seq {
             let holes = self.target.salvage(self.id, self.from, is_lost);
@@ -84,6 +87,7 @@ impl OneLedger<'_> {
             }
         }
 
+        // Otherwise, copy the blocks up to the first loss.
         self.from.drop_lost_tail()?;
         let end = self.from.position();
         let ledger = self.target.begin(self.id, LedgerPosition::default())?;
@@ -154,7 +158,7 @@ impl OneLedger<'_> {
         Ok(end)
     }
 
-    /// The end of the blocks of which at most the header is not before `end_seq`.
+    /// Rounds `end_seq` down to the end of a block, or up if only the header of its block is missing.
     fn end_of_whole_blocks(&self, end_seq: u64) -> Result<u64> {
         if end_seq == 0 || end_seq >= self.from.position().end_seq {
             return Ok(end_seq);
@@ -178,7 +182,7 @@ pub(super) fn count_records(ledger: &Ledger, positions: &Positions) -> Result<u6
     Ok(records)
 }
 
-/// Adds advice to the error of an archive that does not answer.
+/// Adds advice to the error of an archive that does not respond.
 pub(super) fn explain_outage(error: Error) -> Error {
     match error.reason() {
         Some(Reason::ArchiveUnavailable) => {

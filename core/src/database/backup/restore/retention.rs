@@ -1,7 +1,8 @@
 //! The legal holds and retention periods that stay in force although they are later than the restored state.
 //!
-//! A restored database lives at today's time. With only the rules of its earlier state, it would at once erase the old records that
-//! a later hold or a longer period protects. So each collection gets the stricter rules of the two states.
+//! A restored database lives at today's time. With only the rules of its earlier state, it would at once erase the old
+//! records that a later hold or a longer period protects. So each collection gets the stricter rules of the two
+//! states.
 
 use std::collections::BTreeMap;
 

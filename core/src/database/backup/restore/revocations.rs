@@ -1,5 +1,5 @@
-//! The records of the system collection that stay in force although they are later than the restored state. A token or a signing
-//! key is revoked because others may have it, and a restore does not change that.
+//! The records of the system collection that stay in force although they are later than the restored state. A token or
+//! a signing key is revoked because others may have it, and a restore does not change that.
 
 use std::collections::BTreeMap;
 
@@ -22,6 +22,7 @@ pub const TOKEN_PREFIX: &str = "token/";
 struct TokenRights {
     name: String,
     roles: Vec<String>,
+    /// The collections on which the roles apply.
     on: Vec<String>,
     tenant: Option<String>,
     revoked_at: Option<Timestamp>,
@@ -79,8 +80,8 @@ impl Revocations {
         Ok(found)
     }
 
-    /// A later token replaces a `revoked` one if it has its name, or exactly its rights. Other later tokens are left out, because
-    /// they may belong to the accident that the restore undoes.
+    /// A later token replaces a `revoked` one if it has its name, or exactly its rights. Other later tokens are left
+    /// out, because they may belong to the accident that the restore undoes.
     fn add_tokens(&mut self, revoked: &[TokenRights], later: &Records) -> Result<()> {
         for (key, document) in later.iter().filter(|(key, _)| key.starts_with(TOKEN_PREFIX)) {
             let token: TokenRights = document.deserialize()?;

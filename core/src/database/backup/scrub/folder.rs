@@ -1,5 +1,5 @@
-//! Scrubs a backup folder. It takes no lock, so that backups continue and read-only copies work. A running backup replaces files, so a
-//! fault counts only if a second read finds it too, while no process has the lock.
+//! Scrubs a backup folder. It takes no lock, so that backups continue and read-only copies work. A running backup
+//! replaces files, so a fault counts only if a second read finds it too, while no process has the lock.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -20,7 +20,7 @@ use crate::limits::LEDGER_SEGMENT_BYTES;
 const LEAF_BYTES: u64 = 48;
 /// How often a part with faults is read while backups change it.
 const READS_MAX: usize = 16;
-/// The pause between two looks at the lock of a running backup, and the number of looks in an hour.
+/// The interval at which the lock of a running backup is polled, and the number of polls in an hour.
 const LOCK_PAUSE: Duration = Duration::from_millis(100);
 const LOCK_LOOKS_MAX: u32 = 36_000;
 
@@ -45,8 +45,8 @@ pub(super) struct ScrubbedLedger {
 }
 
 impl Scrubber {
-    /// Reads a slice of the backup in the folder `dir`, and marks its damage. The errors are those of `Options::verify_backup`, and
-    /// `locked` if a running backup keeps it from confirming a fault.
+    /// Reads a slice of the backup in the folder `dir`, and marks its damage. The errors are those of
+    /// `Options::verify_backup`, and `locked` if a running backup keeps it from confirming a fault.
     pub fn folder(&self, dir: &Path, slice: &ScrubSlice) -> Result<Scrubbed> {
         let vfs = &*self.host.vfs;
         let read = || {
@@ -160,7 +160,7 @@ impl Scrubber {
         Ok(found)
     }
 
-    /// Reads a part `again` until it is intact, or has the same faults twice.
+    /// Calls `reread` until the part is intact, or has the same faults twice.
     fn confirmed<T: PartialEq>(
         &self,
         dir: &Path,

@@ -1,4 +1,5 @@
-//! The marks of damage in a backup folder. They are empty files, so any user's process can add one without the lock of the folder.
+//! The marks of damage in a backup folder. They are empty files, so any user's process can add one without the lock of
+//! the folder.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! Reads the small files of a backup folder: its keys, its restart point, its states, and the checkpoints of dropped collections.
+//! Reads the small files of a backup folder: its keys, its restart point, its states, and the checkpoints of dropped
+//! collections.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -94,7 +95,8 @@ impl BackupMetadata {
         Ok(())
     }
 
-    /// Also verifies the checkpoints of dropped collections. Their files have no checksums, so their signatures decide.
+    /// Also verifies the checkpoints of dropped collections. Their files have no checksums, so their signatures
+    /// decide.
     pub fn with_notes(mut self, copy: &Copy) -> Result<BackupMetadata> {
         let newest = self.newest.as_ref().filter(|newest| !newest.point.signed.is_empty());
         let Some(NewestState { database_id, point }) = newest else { return Ok(self) };

@@ -4,8 +4,9 @@
 //!   scrub, by any process with the master key ──▶ marks in the destination ──▶ the next backup repairs the marked parts
 //! ```
 //!
-//! A *pass* reads the whole backup, at once or in *slices*. A *mark* is only a hint, so a repair reads the marked part again before it
-//! replaces anything. This folder has the code for backup folders, and `direct/scrub.rs` that for direct backups.
+//! A *pass* reads the whole backup, at once or in *slices*. A *mark* is only a hint, so a repair reads the marked part
+//! again before it replaces anything. This folder has the code for backup folders, and `direct/scrub.rs` that for
+//! direct backups.
 
 mod folder;
 mod marks;
@@ -113,7 +114,7 @@ pub struct Scrubbed {
 }
 
 impl Scrubbed {
-    /// Notes that the object `name` is damaged. Returns `error` if it has another cause.
+    /// Records that the object `name` is damaged. Returns `error` if it has another cause.
     pub fn note_damage(&mut self, name: &str, error: Error) -> Result<()> {
         let fault = fault_of(Path::new(name), error)?;
         self.report.faults.push(fault);
@@ -134,7 +135,7 @@ pub struct Scrubber {
 }
 
 impl Scrubber {
-    /// A scrubber for the backup at `place` that uses all processors. `options` have the master key.
+    /// A scrubber for the backup at `location` that uses all processors. `options` have the master key.
     pub fn new(options: &Options, place: &Path) -> Result<Scrubber> {
         // The references of a backup name their archive, so no settings are needed.
         let archive = options.clone().archive(Default::default()).archive_of(place)?;
@@ -153,8 +154,9 @@ impl BackupManager<'_> {
 }
 
 impl Options {
-    /// Lists the states of the backup in the folder `dir`, and reads and hashes all its data. This needs the master key of an encrypted
-    /// backup, but no database. Backups can run meanwhile. `blockdb_storage::verify_backup` also reads buckets.
+    /// Lists the states of the backup in the folder `dir`, and reads and hashes all its data. This needs the master
+    /// key of an encrypted backup, but no database. Backups can run meanwhile. `blockdb_storage::verify_backup` also
+    /// reads buckets.
     ///
     /// Damage is returned in the report. It is also marked in the folder, so that the next backup repairs it.
     ///

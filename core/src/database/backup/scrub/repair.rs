@@ -1,5 +1,5 @@
-//! Repairs the marked parts of a backup folder from the database. Each file is replaced in one step, by one with the same blocks. So
-//! the earlier states stay valid, and a repair that fails or is interrupted loses nothing.
+//! Repairs the marked parts of a backup folder from the database. Each file is replaced in one step, by one with the
+//! same blocks. So the earlier states stay valid, and a repair that fails or is interrupted loses nothing.
 
 use std::path::{Path, PathBuf};
 
@@ -25,8 +25,9 @@ use crate::shard::placement::carried::CarriedLeaf;
 const ROUNDS_MAX: usize = 4;
 
 impl BackupManager<'_> {
-    /// Repairs the marked damage of the backup in `dir`, if it has any. A backup must follow, because the new files lack the documents
-    /// that were erased since the last one. After an error, the parts that are still damaged keep their marks.
+    /// Repairs the marked damage of the backup in `dir`, if it has any. A backup must follow, because the new files
+    /// lack the documents that were erased since the last one. After an error, the parts that are still damaged keep
+    /// their marks.
     pub fn repair(&self, dir: &Path) -> Result<()> {
         if !self.scrubber().has_marks(dir)? {
             return Ok(());

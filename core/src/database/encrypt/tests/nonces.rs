@@ -1,4 +1,5 @@
-//! Collects the nonces of everything that an encrypted database writes, and checks that none repeats, also after crashes.
+//! Collects the nonces of everything that an encrypted database writes, and checks that none repeats, also after
+//! crashes.
 
 use std::collections::HashMap;
 use std::io;
@@ -20,12 +21,12 @@ fn note(nonces: &Nonces, nonce: &[u8], tag: &[u8]) {
     assert!(known.is_none_or(|known| known == tag), "a nonce has encrypted two pieces");
 }
 
-/// Notes the nonce of a wrapped key after a file header.
+/// Records the nonce of a wrapped key after a file header.
 fn note_key(nonces: &Nonces, bytes: &[u8]) {
     note(nonces, &bytes[64..76], &bytes[108..124]);
 }
 
-/// Notes the nonces of the pages of an encrypted file.
+/// Records the nonces of the pages of an encrypted file.
 fn note_pages(nonces: &Nonces, bytes: &[u8]) {
     for page in bytes.chunks(PAGE_BYTES) {
         if page.starts_with(b"BLOCKDB\0") {
@@ -41,7 +42,7 @@ fn note_pages(nonces: &Nonces, bytes: &[u8]) {
     }
 }
 
-/// Notes the nonces of the frames in a write to the log.
+/// Records the nonces of the frames in a write to the log.
 fn note_frames(nonces: &Nonces, mut bytes: &[u8]) {
     if bytes.starts_with(b"BLOCKDB\0") {
         note_key(nonces, bytes);

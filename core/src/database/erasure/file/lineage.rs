@@ -1,7 +1,8 @@
 //! Whether the log that wrote a file of erasures continues a backup. Only then has it obeyed the rules in this backup.
 //!
-//! The hash of the backup's last block would prove it, but the file cannot have the hashes of all blocks. So it has what
-//! separates copies: a restored copy begins a new incarnation, and a copied folder lacks the rules that were set later.
+//! The hash of the backup's last block would prove it, but the file cannot have the hashes of all blocks. So it has
+//! what separates copies: a restored copy begins a new generation, and a copied folder lacks the rules that were set
+//! later.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use crate::shard::state::View;
 /// The past of one log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Lineage {
-    /// Each incarnation, with the number of leaves at its end.
+    /// Each generation, with the number of leaves at its end.
     pub ends: Vec<(u64, u64)>,
     /// The minimum age. It can only be raised.
     pub min_days: u64,
@@ -62,7 +63,8 @@ impl Lineage {
         Ok(Lineage { ends, min_days: view.descriptor.settings.retain_min_days, holds_us })
     }
 
-    /// Whether the erasures of this log apply to a backup with this descriptor and `end_seq` leaves, whatever its rules say.
+    /// Whether the erasures of this log apply to a backup with this descriptor and `end_seq` leaves, whatever its
+    /// rules say.
     pub fn may_override(&self, backup: &Descriptor, end_seq: u64) -> bool {
         let contains = |(incarnation, end): &(u64, u64)| {
             *incarnation == backup.incarnation() && *end >= end_seq
@@ -79,7 +81,7 @@ pub(super) fn has_rules(descriptor: &Descriptor) -> bool {
     descriptor.settings.retain_min_days > 0 || !descriptor.holds.is_empty()
 }
 
-/// The first leaf from `from_seq` on that begins an incarnation and has the commit time `time_us`.
+/// The first leaf from `from_seq` on that begins a generation and has the commit time `time_us`.
 fn incarnation_at(view: &View, time_us: i64, from_seq: u64) -> Result<Option<u64>> {
     let mut reader = view.collection.ledger.reader();
     for seq in view.seq_at(time_us)?.max(from_seq)..view.end_seq {

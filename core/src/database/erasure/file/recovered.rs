@@ -1,4 +1,5 @@
-//! Applies a file of erasures to a replica that continues without the majority of its group, and may have missed some of them.
+//! Applies a file of erasures to a replica that continues without the majority of its group, and may have missed some
+//! of them.
 //!
 //! Only completed erasures are repeated. A postponed one may wait for a hold that the replica has missed too.
 
@@ -23,8 +24,8 @@ impl ErasureFile {
         Ok(file)
     }
 
-    /// Returns the records of `view` whose erasure the replica has missed. All its leaves must be in blocks. Adds the result to
-    /// `applied`.
+    /// Returns the records of `view` whose erasure the replica has missed. All its leaves must be in blocks. Adds the
+    /// result to `applied`.
     pub fn missed(&self, view: &View, applied: &mut AppliedErasures) -> Result<Positions> {
         let descriptor = &*view.descriptor;
         let name = &view.descriptor.name;

@@ -29,7 +29,7 @@ fn erase(db: &Db, name: &str, keys: &[&str], revisions: ErasedRevisions) -> Resu
     db.database().eraser().erase(name, keys, &options, Caller::default())
 }
 
-/// The files that contain [`MARK`].
+/// The files that contain [`SECRET_TEXT`].
 fn marked(disk: &SimDisk) -> Vec<PathBuf> {
     let has_mark = |bytes: Vec<u8>| bytes.windows(MARK.len()).any(|part| part == MARK.as_bytes());
     disk.files().into_iter().filter(|file| has_mark(disk.read_file(file))).collect()

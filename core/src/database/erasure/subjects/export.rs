@@ -12,7 +12,7 @@ use crate::limits::PAGE_BYTES_MAX;
 use crate::proof::Positions;
 use crate::sorting::ColdSort;
 
-/// About the bytes that a record needs in the answer besides its key and document.
+/// About the bytes that a record needs in the response besides its key and document.
 const RECORD_BYTES: usize = 256;
 
 /// A page of the records about a person.

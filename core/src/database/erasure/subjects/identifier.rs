@@ -15,7 +15,7 @@ const DIGITS_MIN: usize = 6;
 /// The value that identifies a person.
 #[derive(Debug)]
 pub struct Subject<'a> {
-    /// Its plain form.
+    /// Its normalized form.
     text: Cow<'a, str>,
     lower: String,
     /// The integer that is written as `text`.
@@ -47,8 +47,8 @@ impl<'a> Subject<'a> {
         Ok(Subject { lower: text.to_lowercase(), text, number })
     }
 
-    /// Compares a value of a marked field. Only e-mail addresses match in any letter case, because generated identifiers
-    /// such as `cus_Ab1` and `cus_aB1` belong to different people.
+    /// Compares a value of a marked field. Only e-mail addresses match in any letter case, because generated
+    /// identifiers such as `cus_Ab1` and `cus_aB1` belong to different people.
     pub(super) fn compare(&self, value: &Value) -> Likeness {
         match value {
             Value::String(text) => match plain(text) {

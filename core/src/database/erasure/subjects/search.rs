@@ -81,7 +81,8 @@ impl Found {
         }
     }
 
-    /// Corrects single wrong bytes in the damaged files, as an erasure by key does. Returns whether anything was corrected.
+    /// Corrects single wrong bytes in the damaged files, as an erasure by key does. Returns whether anything was
+    /// corrected.
     pub fn mend(&self, view: &View) -> Result<bool> {
         let _no_erasure_runs = view.collection.removal_turn.lock();
         let mut is_corrected = false;
@@ -176,6 +177,7 @@ impl MarkedCollection<'_> {
         let marks: Vec<_> = self.schemas.iter().filter_map(SubjectMarks::of).collect();
         let mut found = Found::default();
         let mut earlier_keys = BTreeSet::new();
+        // Compare the marked fields and the key of each record with the subject.
         let mut reader = collection.ledger.reader();
         for seq in 0..view.end_seq {
             supervision::check()?;
@@ -222,6 +224,7 @@ impl MarkedCollection<'_> {
         }
         // A purge can have removed documents while they were read.
         view.check_live()?;
+        // Find what an erasure would leave: keys that name the person, and other revisions of the same keys.
         earlier_keys.extend(found.keys.iter().cloned());
         let key_field = view.descriptor.settings.key_field.as_deref();
         let is_key_marked = key_field.is_some_and(|field| marks.iter().any(|it| it.covers(field)));
@@ -237,8 +240,8 @@ impl MarkedCollection<'_> {
     }
 }
 
-/// Adds the revisions of `keys` that do not name the person. They can have an earlier address of the same person, or be
-/// about another person who had the key before or after. So they only become matches if the caller asks for it.
+/// Adds the revisions of `keys` that do not name the person. They can have an earlier address of the same person, or
+/// be about another person who had the key before or after. So they only become matches if the caller asks for it.
 fn add_other_revisions(
     view: &View,
     keys: BTreeSet<String>,

@@ -161,7 +161,7 @@ impl<'a> Folder<'a> {
         self.vfs.sync_dir(path).during("sync", path)
     }
 
-    /// Calls `act` with the name and entries of `name` and of every folder below it, inner folders
+    /// Calls `visitor` with the name and entries of `name` and of every folder below it, inner folders
     /// first. It follows only names that tiles can have, which limits the depth.
     fn visit(&self, name: &str, act: &dyn Fn(&str, &[DirEntry]) -> Result<()>) -> Result<()> {
         let path = self.dir.join(name);

@@ -44,7 +44,8 @@ pub(super) fn write_key(vfs: &dyn Vfs, path: &Path, key: &SigningKey) -> Result<
     file.readers(Readers::Owner).write(vfs, &line)
 }
 
-/// Reads a key. One in PEM gets this `name` and `kind`, so it can be created before its database, whose id is a part of the name.
+/// Reads a key. One in PEM gets this `name` and `kind`, so it can be created before its database, whose id is a part
+/// of the name.
 pub(in crate::database) fn read_key(
     vfs: &dyn Vfs,
     path: &Path,
@@ -69,8 +70,8 @@ pub(in crate::database) fn read_key(
     })
 }
 
-/// Parses an Ed25519 key in PEM, as `openssl genpkey -algorithm ed25519` writes it (RFC 8410, section 7). Errors never contain any
-/// part of the secret.
+/// Parses an Ed25519 key in PEM, as `openssl genpkey -algorithm ed25519` writes it (RFC 8410, section 7). Errors never
+/// contain any part of the secret.
 fn from_pem(name: &str, kind: KeyKind, text: &str) -> Result<SigningKey> {
     /// The DER before the seed.
     const HEAD: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";

@@ -95,7 +95,8 @@ impl KeyManager<'_> {
         self.add_pair(&|keyring, act| keyring.rotate(self.shard, act, source, overlap))
     }
 
-    /// Creates a new pair of keys after the newest one was lost. An earlier key that is not revoked signs the rotation.
+    /// Creates a new pair of keys after the newest one was lost. An earlier key that is not revoked signs the
+    /// rotation.
     pub fn replace_lost(&self, source: &KeySource) -> Result<VerifierKey> {
         self.add_pair(&|keyring, act| keyring.replace_lost(self.shard, act, source))
     }
@@ -156,8 +157,9 @@ impl KeyManager<'_> {
         self.keyring.get().ok_or_else(no_keys)
     }
 
-    /// A secret for keyed hashes, which follows from the newest signing key. So all nodes have the same one, also after a restart, and
-    /// no backup contains it. `None` without this key. Fails with `unavailable` if the key cannot be used at the moment.
+    /// A secret for keyed hashes, which follows from the newest signing key. So all nodes have the same one, also
+    /// after a restart, and no backup contains it. `None` without this key. Fails with `unavailable` if the key cannot
+    /// be used at the moment.
     pub fn secret(&self) -> Result<Option<Vec<u8>>> {
         self.keyring.get().map_or(Ok(None), |keyring| keyring.secret())
     }

@@ -22,8 +22,8 @@ pub struct KeyPair {
     pub created_us: i64,
     /// Until this time the previous pair signs too, in microseconds since the epoch.
     pub overlap_until_us: i64,
-    /// The statement signed by the previous pair and this one; absent for the first pair. If the previous pair was lost,
-    /// an earlier one has signed instead.
+    /// The statement signed by the previous pair and this one; absent for the first pair. If the previous pair was
+    /// lost, an earlier one has signed instead.
     pub rotation: Option<String>,
     /// The statement by which a later key revoked this pair.
     pub revocation: Option<String>,

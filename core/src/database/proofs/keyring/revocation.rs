@@ -11,7 +11,7 @@ pub(in crate::database) const REVOCATION: &str = "blockdb/revocation@1";
 /// Maximum length of a revocation's text. The rest of the note is for its signature.
 const REVOCATION_BYTES_MAX: usize = NOTE_BYTES_MAX - 1024;
 
-/// Signs the revocation of `log`, with the last size of each log for which it is trusted. Returns
+/// Signs the revocation of `revoked_key`, with the last size of each log for which it is trusted. Returns
 /// several notes if the list is too long for one.
 pub(super) fn revocations(
     log: &VerifierKey,
@@ -31,7 +31,7 @@ pub(super) fn revocations(
 }
 
 /// The lines for auditors, newest pair first. Lines of a revoked pair include the sizes up to which
-/// it is trusted, for each collection that `sees` accepts.
+/// it is trusted, for each collection that `is_visible` accepts.
 pub fn verifier_lines(pairs: &[KeyPair], sees: &dyn Fn(&str) -> bool) -> Result<Vec<String>> {
     let mut lines = Vec::new();
     for pair in pairs.iter().rev() {
@@ -52,8 +52,8 @@ pub fn verifier_lines(pairs: &[KeyPair], sees: &dyn Fn(&str) -> bool) -> Result<
     Ok(lines)
 }
 
-/// The name of the collection in the origin of its log: `<name>/<database>/<collection>`, with `~` and a number if earlier
-/// logs had the same name.
+/// The name of the collection in the origin of its log: `<name>/<database>/<collection>`, with `~` and a number if
+/// earlier logs had the same name.
 fn collection_of(origin: &str) -> Option<&str> {
     origin.rsplit('/').next()?.split('~').next()
 }

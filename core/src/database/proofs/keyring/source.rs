@@ -18,8 +18,8 @@ pub enum KeySource {
     /// In the database folder. Missing keys are created.
     #[default]
     Folder,
-    /// In these files. Missing files are created. A file can also have an Ed25519 key in PEM, which the database uses under
-    /// its own key name.
+    /// In these files. Missing files are created. A file can also have an Ed25519 key in PEM, which the database uses
+    /// under its own key name.
     Files {
         /// The key for checkpoints.
         log: PathBuf,
@@ -107,7 +107,7 @@ fn check_name(secrets: &Secrets, name: &str) -> Result<()> {
 }
 
 /// The secrets of a recorded pair if the source is a program. The public keys come from the record,
-/// so the database opens even while the program does not answer.
+/// so the database opens even while the program does not respond.
 pub(super) fn behind_command(source: &KeySource, pair: &KeyPair) -> Option<Secrets> {
     let KeySource::Command(command) = source else { return None };
     let signer = |key: &VerifierKey| -> Arc<dyn Signer> {

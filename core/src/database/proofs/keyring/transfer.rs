@@ -34,8 +34,8 @@ impl KeyManager<'_> {
 }
 
 impl Options {
-    /// Stores the keys of [`KeyManager::export`] in the closed database in `dir`. Errors: `invalid_argument` if its newest
-    /// key is not among them. Nothing is stored then.
+    /// Stores the keys of [`KeyManager::export`] in the closed database in `dir`. Errors: `invalid_argument` if its
+    /// newest key is not among them. Nothing is stored then.
     #[doc(hidden)]
     pub fn store_signing_keys(&self, dir: &Path, lines: &str) -> Result<()> {
         let parse = |line: &str| SigningKey::parse(&Zeroizing::new(line.to_owned()));

@@ -1,4 +1,5 @@
-//! Judges the drop of a collection. A server does not send a dropped log, so only the memory and the copy know its records.
+//! Judges the drop of a collection. A server does not send a dropped log, so only the monitor's state and its copy
+//! have its records.
 
 use super::rules::{Waiting, Watch};
 use super::{Act, Event, MINIMUM_ERROR_US, Sources, after, too_young, when};
@@ -6,8 +7,8 @@ use crate::collection::{CollectionId, Descriptor, Status};
 use crate::database::backup::mirror::CopiedLog;
 use crate::error::Result;
 
-/// Takes over the erased records that the copy keeps of a dropped log which the monitor has never judged, because its memory was
-/// lost. They stay for the minimum age, and until the owner has acknowledged the alarm.
+/// Takes over the erased records that the copy keeps of a dropped log which the monitor has never judged, because its
+/// memory was lost. They stay for the minimum age, and until the owner has acknowledged the alarm.
 pub fn adopt_kept(
     watch: &mut Watch,
     id: CollectionId,
@@ -37,7 +38,8 @@ pub fn adopt_kept(
     ))))
 }
 
-/// Judges the record `leaf` of a system collection, which describes a dropped collection. A restore can repeat such a record.
+/// Judges the record `leaf` of a system collection, which describes a dropped collection. A restore can repeat such a
+/// record.
 pub fn judge_drop(
     watch: &mut Watch,
     leaf: &Act,
@@ -56,7 +58,8 @@ pub fn judge_drop(
         None => format!("the collection was {verb} {}", when(leaf)),
     };
     if !std::mem::replace(&mut watch.is_dropped, true) {
-        // The monitor cannot read the end of the log. It can have raised the minimum after an erasure, and released holds.
+        // The monitor cannot read the end of the log. It can have raised the minimum after an erasure, and released
+        // holds.
         let days = watch.rules.min_days;
         let newest = log.as_ref().filter(|_| days > 0).map(CopiedLog::newest_record_us);
         let newest_us = newest.transpose()?.flatten();

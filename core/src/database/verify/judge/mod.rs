@@ -1,8 +1,9 @@
-//! Judges the leaves of a log by the clock of the auditor, for `verify` and the monitor. It reports each removal, and compares it with the
-//! rules that the log had at this leaf.
+//! Judges the leaves of a log by the clock of the auditor, for `verify` and the monitor. It reports each removal, and
+//! compares it with the rules that the log had at this leaf.
 //!
-//! The leaves of erased records need another request. So a [`Tally`] only collects facts while leaves arrive, and
-//! [`Judge::conclude`] judges them afterwards. A new rule adds its facts to the first, and its [`Event`] to the second.
+//! The leaves of erased records need another request. So a [`LogSummary`] only collects facts while leaves arrive, and
+//! [`RetentionAuditor::evaluate`] judges them afterwards. A new rule adds its facts to the first, and its
+//! [`RetentionEvent`] to the second.
 
 mod drops;
 mod erased;
@@ -33,8 +34,8 @@ pub type ReadLeaves<'a> =
     &'a dyn Fn(Range<u64>, &mut dyn FnMut(Vec<Leaf>) -> Result<()>) -> Result<()>;
 
 const DAY_US: i64 = 86_400_000_000;
-/// The errors of its clock that a database accepts at once: for a minimum age, and for expiry (docs/guides/retention.md). A removal
-/// that is early by less causes no alarm, and only waits.
+/// The errors of its clock that a database accepts at once: for a minimum age, and for expiry
+/// (docs/guides/retention.md). A removal that is early by less causes no alarm, and only waits.
 const MINIMUM_ERROR_US: i64 = 2 * DAY_US;
 const EXPIRY_ERROR_US: i64 = 30 * DAY_US;
 
@@ -58,16 +59,16 @@ pub enum Event {
 /// The result for some leaves of one log. The monitor stores both parts at once.
 #[derive(Debug, Default)]
 pub struct Judged {
-    /// The memory about each collection.
+    /// The monitor's state for each collection.
     pub watches: Watches,
     /// Each with the name of its collection.
     pub events: Vec<(String, Event)>,
 }
 
-/// The memory of a round about all collections.
+/// Checks logs against their retention rules, and keeps the state of all collections between rounds.
 #[derive(Default)]
 pub struct Judge {
-    /// The memory about each collection.
+    /// The monitor's state for each collection.
     pub watches: Watches,
     /// The time for which the copy keeps all removed documents.
     pub delay_us: i64,
@@ -75,7 +76,7 @@ pub struct Judge {
     pub listed_us: i64,
 }
 
-/// What [`Judge::conclude`] reads.
+/// What [`RetentionAuditor::evaluate`] reads.
 pub struct Sources<'a> {
     /// The log.
     pub leaves: ReadLeaves<'a>,
@@ -88,7 +89,7 @@ pub struct Sources<'a> {
 }
 
 impl Judge {
-    /// Notes a list of all collections, which was requested at `begun_us`. Returns the watches of the new ones.
+    /// Records a list of all collections, which was requested at `requested_us`. Returns the watches of the new ones.
     pub fn note_list(&mut self, ids: impl Iterator<Item = CollectionId>, begun_us: i64) -> Watches {
         let new =
             Watch { read_us: std::mem::replace(&mut self.listed_us, begun_us), ..Watch::default() };
@@ -98,7 +99,8 @@ impl Judge {
         watches
     }
 
-    /// Returns the first leaf of the log `origin` that is not judged yet. That is 0 if the log does not continue the judged leaves.
+    /// Returns the first leaf of the log `origin` that is not judged yet. That is 0 if the log does not continue the
+    /// judged leaves.
     pub fn resume(
         &mut self,
         id: CollectionId,
@@ -128,8 +130,8 @@ impl Judge {
         Ok(watch.next_seq)
     }
 
-    /// Judges `tally`, which has the next leaves of a collection. If they reach the end of its log, `read_us` is the time at which
-    /// the round has begun. After an error, nothing is remembered.
+    /// Judges `summary`, which has the next leaves of a collection. If they reach the end of its log, `read_us` is the
+    /// time at which the round has begun. After an error, nothing is remembered.
     pub fn conclude(
         &mut self,
         id: CollectionId,
@@ -180,7 +182,8 @@ impl Judge {
     }
 }
 
-/// Follows the rules through the acts of `tally`, and compares each erasure with those before it.
+/// Tracks the rules through the administrative leaves of `summary`, and compares each erasure with the rules before
+/// it.
 fn judge_acts(
     watch: &mut Watch,
     id: CollectionId,
@@ -273,7 +276,8 @@ fn describe_restore(leaf: &Act, from: &Sources<'_>) -> Result<String> {
     ))
 }
 
-/// Refuses a right statement whose time is after `now_us`. Its answers would claim to be complete up to that time.
+/// Refuses a correct map commitment whose time is after `now_us`. Its answers would claim to be complete up to that
+/// time.
 pub fn judge_time(finding: Finding, log: &CopiedLog, now_us: i64) -> Result<Finding> {
     let Finding::Right(audited) = &finding else { return Ok(finding) };
     let leaves = [log.leaf(audited.seq)?, log.leaf(audited.end - 1)?];

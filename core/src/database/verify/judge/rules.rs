@@ -1,5 +1,5 @@
-//! What a monitor remembers of the rules of each collection, and of the removals that its copy does not follow yet. The times of a
-//! server can be wrong on purpose, so all decisions here take the time of the monitor.
+//! What a monitor remembers of the rules of each collection, and of the removals that its copy does not follow yet.
+//! The times of a server can be wrong on purpose, so all decisions here take the time of the monitor.
 
 use std::collections::BTreeMap;
 
@@ -13,10 +13,10 @@ use crate::document::{Document, Value};
 use crate::error::{Code, Error, Result};
 use crate::proof::{Hash, LeafKind, Positions};
 
-/// The memory about all collections, by their ids.
+/// The state of a monitor for all collections, by their ids.
 pub type Watches = BTreeMap<String, Watch>;
 
-/// The memory about one collection.
+/// The state of a monitor for one collection.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Watch {
@@ -28,9 +28,11 @@ pub struct Watch {
     pub head: Hash,
     /// The commit time of the newest record.
     pub newest_us: i64,
-    /// When the last round began that has read the log to its end. No later record is older, also if its commit time says so.
+    /// When the last round began that has read the log to its end. No later record is older, also if its commit time
+    /// says so.
     pub read_us: i64,
-    /// The records from each of these positions on were written after this time. There is one only where commit times are too early.
+    /// The records from each of these positions on were written after this time. There is one only where commit times
+    /// are too early.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub written_after: Vec<(u64, i64)>,
     /// The rules after the judged leaves.
@@ -39,7 +41,7 @@ pub struct Watch {
     pub is_dropped: bool,
     /// Whether its purge was reported.
     pub is_purged: bool,
-    /// The removals that the copy does not follow yet.
+    /// The removals that are not yet carried out in the monitor's copy.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub waiting: Vec<Waiting>,
     /// A sentence about the last restore or recovery of the log.
@@ -67,7 +69,7 @@ pub struct Rules {
     pub holds: BTreeMap<String, String>,
 }
 
-/// An erasure or a drop that the copy does not follow yet.
+/// An erasure or a drop that is not yet carried out in the monitor's copy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Waiting {
     /// The position of the erasure leaf. `None` for a drop.

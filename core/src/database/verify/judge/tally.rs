@@ -1,5 +1,5 @@
-//! What the judge needs to know about a range of a log. Each leaf that `verify` or a monitor reads passes through `Tally::add`.
-//! Several threads can read neighbouring ranges, whose tallies are then joined.
+//! The summary of a range of a log, for the audit of retention rules. Each leaf that `verify` or a monitor reads
+//! passes through `LogSummary::add`. Several threads can read neighbouring ranges, whose summaries are then joined.
 
 use std::ops::Range;
 
@@ -25,7 +25,8 @@ pub(super) struct Entry<'a> {
     pub is_in_transaction: bool,
 }
 
-/// A leaf that sets rules, erases records or marks a restore. In a system collection, a record that describes a collection is one too.
+/// A leaf that sets rules, erases records or marks a restore. In a system collection, a record that describes a
+/// collection is one too.
 pub(crate) struct Act {
     pub kind: LeafKind,
     pub seq: u64,
@@ -165,7 +166,7 @@ impl Tally {
         }
     }
 
-    /// Its acts of one kind.
+    /// Its administrative leaves of one kind.
     pub(crate) fn acts_of(&self, kind: LeafKind) -> impl Iterator<Item = &Act> {
         self.acts.iter().filter(move |act| act.kind == kind)
     }

@@ -16,14 +16,16 @@ impl Tally {
         }
     }
 
-    /// Adds the writes to a followed collection that its follower has not made. [`Tally::assess_rules`] includes them.
+    /// Adds the writes to a followed collection that its follower has not made. [`LogSummary::assess_rules`] includes
+    /// them.
     pub(crate) fn assess_writer(&self, name: &str, verdict: &mut Assessment) {
         for text in self.judge_writer(name, &mut Writer::default()) {
             verdict.mention("rules", Standing::Failed, format!("{name}: {text}"));
         }
     }
 
-    /// Adds the broken rules, the ended holds and the last restore of the log `origin`, as a monitor finds them in its first round.
+    /// Adds the broken rules, the ended holds and the last restore of the log `origin`, as a monitor finds them in its
+    /// first round.
     pub(crate) fn assess_rules(
         &self,
         origin: &str,
@@ -36,7 +38,7 @@ impl Tally {
         if !self.seqs.contains(&0) {
             return Ok(());
         }
-        // A judge without a memory and without a copy looks nothing up by the id.
+        // An auditor without stored state and without a copy looks nothing up by the id.
         let id = CollectionId([0; 16]);
         let from = Sources { leaves, copy: None, now_us, progress: &|_| Ok(()) };
         let judged =

@@ -1,6 +1,6 @@
-//! Checks that only its follower has written to a followed collection or a journal, as far as this one log shows it. From the leaf
-//! that names the journal on, each record is part of a transaction and names a commit of PostgreSQL, the gaps only grow, the
-//! `ended_field` stays, and neither the gaps nor a journal are erased.
+//! Checks that only its follower has written to a followed collection or a journal, as far as this one log shows it.
+//! From the leaf that names the journal on, each record is part of a transaction and names a commit of PostgreSQL, the
+//! gaps only grow, the `ended_field` stays, and neither the gaps nor a journal are erased.
 
 use serde::{Deserialize, Serialize};
 
@@ -14,6 +14,7 @@ use crate::proof::{LeafKind, split_keyed};
 /// The facts about a range of leaves. Its reader cannot know whether an earlier leaf has named a journal.
 #[derive(Default)]
 pub(super) struct WriterCheck {
+    /// The position of the first leaf that names a journal, and this name.
     claim: Option<(u64, String)>,
     /// The last record outside of a transaction.
     single_seq: Option<u64>,

@@ -8,8 +8,8 @@ use crate::shard::signing::signed::Signed;
 use crate::shard::state::View;
 
 impl Verification<'_> {
-    /// Verifies the file of the cosigned checkpoint. Returns the root that it promises. Cosignatures are verified if the
-    /// caller has given the keys of their witnesses.
+    /// Verifies the file of the cosigned checkpoint. Returns the root that it promises. Cosignatures are verified if
+    /// the caller has given the keys of their witnesses.
     pub(super) fn cosigned_promise(
         &self,
         view: &View,

@@ -8,7 +8,9 @@ use crate::shard::signing::SIGN_INTERVAL_US;
 /// 1970.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Span {
+    /// When the first signing key was created. Earlier leaves are ignored.
     pub since_us: i64,
+    /// The earliest and the latest time of the unsigned leaves.
     pub leaves: Option<(i64, i64)>,
     /// The current run of blocks that followed each other within the signing interval. After a
     /// longer gap the process may not have been running, or the clock was changed.

@@ -15,7 +15,7 @@ fn personal() -> CollectionOptions {
     plain().personal_keys(true)
 }
 
-/// The files that contain a part of [`MARK`]. The keys in a table can be shortened.
+/// The files that contain a part of [`SECRET_TEXT`]. The keys in a table can be shortened.
 fn with_part(disk: &SimDisk) -> Vec<PathBuf> {
     let is_part = |part: &[u8]| part == &MARK.as_bytes()[..8] || part == &MARK.as_bytes()[8..16];
     let has_part = |bytes: Vec<u8>| bytes.windows(8).any(is_part);
