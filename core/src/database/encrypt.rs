@@ -151,7 +151,8 @@ impl Encryptor<'_> {
         let Progress { mut files_left, mut bytes_left } = progress;
         for shard in self.scope.all_shards() {
             let (segments, bytes) = shard.archiver.unencrypted_segments(&shard)?;
-            (files_left, bytes_left) = (files_left + segments, bytes_left + bytes);
+            files_left += segments;
+            bytes_left += bytes;
         }
         Ok(EncryptionStatus {
             is_encrypted: true,

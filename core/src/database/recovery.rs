@@ -416,6 +416,7 @@ fn replay(
 ) -> Result<Option<Recovered>> {
     let env = &shard.env;
     let records_before = records(shard);
+    assert_eq!(shard.snapshot().applied, restart.applied, "the replay begins at the restart point");
     let mut next_index = restart.applied + 1;
     let mut each = |frame: log::Frame| {
         if frame.kind == FrameKind::Entry && orders_erasure(&frame.payload, env.database_id)? {

@@ -57,6 +57,14 @@ pub(crate) struct Copied {
     pub bytes: u64,
 }
 
+/// The beginning of a copied ledger whose segments are in an archive.
+struct ArchivedStart {
+    /// The length of the blocks that had to be copied for it.
+    bytes: u64,
+    /// The leaves before this one are not read back from the local disk.
+    end_seq: u64,
+}
+
 impl Copy {
     /// Refers to the ledgers in `dir` without accessing any file.
     pub fn new(host: &Host, dir: &Path, segment_bytes: u64) -> Self {
@@ -124,10 +132,10 @@ impl Copy {
         self.vfs.create_dir(&folder).during("create folder", &folder)?;
         // Remove blocks that an interrupted copy left after the end in the restart point.
         ledger.cut()?;
-        let (first_bytes, checked_seq) = match archived {
+        let ArchivedStart { bytes: first_bytes, end_seq: checked_seq } = match archived {
             Archived::Referred => refer(&ledger, source, end_seq)?,
             Archived::Sent(to, is_due) => pass_on(&ledger, source, end_seq, to, is_due)?,
-            Archived::Copied => (0, 0),
+            Archived::Copied => ArchivedStart { bytes: 0, end_seq: 0 },
         };
         let bytes = first_bytes + ledger.copy_blocks(source, end_seq)?;
         let end = ledger.sync()?;
@@ -246,7 +254,7 @@ impl Copy {
 
 /// Adds the archived segments of `source` before `end_seq` to `ledger` as references. Returns the length of the blocks
 /// that it had to copy, and the end of the last reference.
-fn refer(ledger: &Ledger, source: &Ledger, end_seq: u64) -> Result<(u64, u64)> {
+fn refer(ledger: &Ledger, source: &Ledger, end_seq: u64) -> Result<ArchivedStart> {
     let mut bytes = 0;
     let mut referred_seq = 0;
     let next_seq = || ledger.position().end_seq;
@@ -262,7 +270,7 @@ fn refer(ledger: &Ledger, source: &Ledger, end_seq: u64) -> Result<(u64, u64)> {
             referred_seq = reference.end_seq();
         }
     }
-    Ok((bytes, referred_seq))
+    Ok(ArchivedStart { bytes, end_seq: referred_seq })
 }
 
 /// Copies the blocks of `source` before `end_seq`, and moves each full segment to `destination` if it `is_due`. So the
@@ -274,7 +282,7 @@ fn pass_on(
     end_seq: u64,
     to: &Destination,
     is_due: &dyn Fn(&OldestLocal) -> Result<bool>,
-) -> Result<(u64, u64)> {
+) -> Result<ArchivedStart> {
     let sending = Sending {
         to,
         creates: true,
@@ -293,7 +301,7 @@ fn pass_on(
             ledger.send_segment(oldest.number, &sending)?;
         }
     }
-    Ok((bytes, ledger.archived_end()?))
+    Ok(ArchivedStart { bytes, end_seq: ledger.archived_end()? })
 }
 
 /// Prepares a folder for a copy. `check` accepts or refuses it by its restart point. It runs twice:

@@ -248,7 +248,11 @@ impl<'a> FolderBackup<'a> {
             }
             if !due.is_empty() && !bug!("backup_keeps_erased") {
                 match copy.erase(*id, *end, &due) {
-                    Ok(erased) => (*end, *removed_seq, is_changed) = (erased, end.end_seq, true),
+                    Ok(erased) => {
+                        *removed_seq = end.end_seq;
+                        *end = erased;
+                        is_changed = true;
+                    }
                     Err(error) if error.code() == Code::Corrupt => {
                         outcome = outcome.and(Err(error))
                     }

@@ -425,7 +425,8 @@ impl Mirror {
         }
         let ends = self.restart.collections.values();
         self.restart.last_time_us = ends.map(|end| end.last_time_us).max().unwrap_or_default();
-        (self.restart.clean, self.restart.copied) = (true, Some(Copied::Backup));
+        self.restart.clean = true;
+        self.restart.copied = Some(Copied::Backup);
         Ok(report)
     }
 
@@ -479,7 +480,8 @@ impl Mirror {
                 *end = self.copy.erase(*id, *end, &due)?;
             }
             let first_kept = kept.and_then(|kept| kept.first_erasure).unwrap_or(u64::MAX);
-            (*removed_seq, is_changed) = (first_kept.clamp(*removed_seq, end.end_seq), true);
+            *removed_seq = first_kept.clamp(*removed_seq, end.end_seq);
+            is_changed = true;
         }
         if is_changed { self.copy.store(&self.restart, self.database_id) } else { Ok(()) }
     }

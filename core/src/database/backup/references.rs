@@ -103,7 +103,8 @@ pub(crate) fn in_passes(pass: impl Fn() -> Result<(BackupReport, Pass)>) -> Resu
     let mut bytes = 0;
     for _ in 0..PASSES_MAX {
         let (report, achieved) = pass()?;
-        (blocks, bytes) = (blocks + report.blocks, bytes + report.bytes);
+        blocks += report.blocks;
+        bytes += report.bytes;
         if achieved == Pass::Complete {
             return Ok(BackupReport { blocks, bytes, ..report });
         }

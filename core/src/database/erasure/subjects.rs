@@ -39,6 +39,21 @@ const KEYS_AT_ONCE: usize = 10_000;
 /// Keys with other revisions that a report lists for one collection.
 const KEYS_LISTED_MAX: usize = 100;
 
+/// The result of an erasure, or of its dry run, in one collection.
+struct CollectionOutcome {
+    /// The records that a dry run would erase. Empty after a real erasure.
+    planned: Positions,
+    /// Whether the erased documents are removed from the files.
+    is_removed: bool,
+}
+
+/// The erasures in the log of a collection that have the same reason.
+struct LoggedErasures {
+    entries: Vec<ErasureEntry>,
+    /// The records that they have erased.
+    positions: Positions,
+}
+
 impl Eraser<'_> {
     /// Erases all records about a person. Records that a rule protects are counted, and erased when the rule ends.
     pub fn erase_subject(
@@ -66,7 +81,7 @@ impl Eraser<'_> {
             let removed = removed.and_then(|it| it.then(not_returned).transpose().map(|_| it));
             // A damaged file is reported by `verify`.
             let is_removed = unless_corrupt(removed)?.unwrap_or(false);
-            Ok((Positions::default(), is_removed))
+            Ok(CollectionOutcome { planned: Positions::default(), is_removed })
         };
         let mut report = self.report_subject(query, reason, false, erase)?;
         // The erasure may have waited for a transaction that has revised one of the records.
@@ -93,7 +108,8 @@ impl Eraser<'_> {
         self.report_subject(query, &requested_reason(reason), true, |view, found| {
             let keys: Vec<&str> = found.keys.iter().map(String::as_str).collect();
             let chosen = Chosen::Matching(&found.positions);
-            Ok((transaction::plan_erasure(self.shard, view, &keys, chosen)?, false))
+            let planned = transaction::plan_erasure(self.shard, view, &keys, chosen)?;
+            Ok(CollectionOutcome { planned, is_removed: false })
         })
     }
 
@@ -104,7 +120,7 @@ impl Eraser<'_> {
         query: &SubjectQuery<'_>,
         reason: &str,
         is_dry_run: bool,
-        handle: impl Fn(&View, &Found) -> Result<(Positions, bool)>,
+        handle: impl Fn(&View, &Found) -> Result<CollectionOutcome>,
     ) -> Result<SubjectReport> {
         query.subject.check_reason(reason)?;
         let state = self.shard.readers().after_all_prepared()?;
@@ -122,17 +138,17 @@ impl Eraser<'_> {
         };
         for collection in marked {
             let view = collection.view;
-            let erased_before = erasures_for(view, reason)?.1;
+            let erased_before = erasures_for(view, reason)?.positions;
             let mut found = collection.search(query, &erased_before)?;
             if found.damaged > 0 && !is_dry_run && found.mend(view)? {
                 found = collection.search(query, &erased_before)?;
             }
-            let (planned, is_removed) = handle(view, &found)?;
+            let CollectionOutcome { planned, is_removed } = handle(view, &found)?;
             let stays = |seq: &u64| !view.collection.is_erased(*seq) && !planned.contains(*seq);
             let kept: Vec<u64> = found.positions.iter().filter(stays).collect();
             let mut entry = ErasedFrom {
                 collection: view.descriptor.name.clone(),
-                erasures: erasures_for(view, reason)?.0,
+                erasures: erasures_for(view, reason)?.entries,
                 retained: kept.len() as u64,
                 is_removed: is_removed && found.damaged == 0,
                 erasable: planned.count(),
@@ -209,7 +225,7 @@ impl Eraser<'_> {
 }
 
 /// The erasures of a collection that name `reason`, and the positions that they have erased.
-fn erasures_for(view: &View, reason: &str) -> Result<(Vec<ErasureEntry>, Positions)> {
+fn erasures_for(view: &View, reason: &str) -> Result<LoggedErasures> {
     let mut entries = Vec::new();
     let mut positions = Positions::default();
     for leaf in &view.collection.erasures.load_full().leaves {
@@ -221,7 +237,7 @@ fn erasures_for(view: &View, reason: &str) -> Result<(Vec<ErasureEntry>, Positio
             positions.add(&erasure.positions);
         }
     }
-    Ok((entries, positions))
+    Ok(LoggedErasures { entries, positions })
 }
 
 #[cfg(test)]

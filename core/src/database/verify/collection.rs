@@ -201,9 +201,8 @@ impl Verification<'_> {
         }
         // Report drops, purges and unfinished erasures.
         let mut removals = erasures.removals;
-        let (gone, gone_bytes) = erasures.gone;
-        let asked = (summary.records, self.options.has_evidence());
-        if let Err(error) = self.note_drop(now, asked, &mut removals, report) {
+        let is_audit = self.options.has_evidence();
+        if let Err(error) = self.note_drop(now, summary.records, is_audit, &mut removals, report) {
             add_error(name, &collection.dir, error, &mut faults)?;
         }
         report.not_checked.extend(unremoved(now));
@@ -224,8 +223,8 @@ impl Verification<'_> {
             blocks: summary.blocks,
             leaves: summary.leaves,
             signed_size,
-            records: summary.records.saturating_sub(gone) + hashed.records,
-            bytes: summary.body_bytes.saturating_sub(gone_bytes) + hashed.bytes,
+            records: summary.records.saturating_sub(erasures.erased_records) + hashed.records,
+            bytes: summary.body_bytes.saturating_sub(erasures.erased_bytes) + hashed.bytes,
             table_entries: entries,
             index_entries,
             root: hex(&summary.root),
@@ -239,7 +238,8 @@ impl Verification<'_> {
     fn note_drop(
         &self,
         view: &View,
-        (records, is_audit): (u64, bool),
+        records: u64,
+        is_audit: bool,
         removals: &mut Removals,
         report: &mut VerifyReport,
     ) -> Result<()> {

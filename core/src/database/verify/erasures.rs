@@ -36,8 +36,10 @@ pub(in crate::database) struct ErasureCheck {
     max_days: u64,
     /// The summary of the erasure leaves.
     pub removals: Removals,
-    /// The number of records without a document, and the bytes that their documents had.
-    pub gone: (u64, u64),
+    /// The number of records without a document.
+    pub erased_records: u64,
+    /// The bytes that their documents had.
+    pub erased_bytes: u64,
 }
 
 impl ErasureCheck {
@@ -55,7 +57,8 @@ impl ErasureCheck {
             invalid: Vec::new(),
             max_days: view.descriptor.settings.retain_max_days,
             removals: Removals::default(),
-            gone: (0, 0),
+            erased_records: 0,
+            erased_bytes: 0,
         }
     }
 
@@ -86,7 +89,8 @@ impl ErasureCheck {
             _ => {}
         }
         if leaf.kind == LeafKind::Record && leaf.is_erased() {
-            self.gone = (self.gone.0 + 1, self.gone.1 + leaf.body_len);
+            self.erased_records += 1;
+            self.erased_bytes += leaf.body_len;
         }
         if let (LeafKind::Record, Some(prev_seq), true) = (leaf.kind, leaf.prev_seq, is_covered) {
             self.computed.note_revision(prev_seq);

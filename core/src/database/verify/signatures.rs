@@ -511,7 +511,8 @@ fn roots_of_replayed(view: &View, mut edge: Frontier) -> Result<Vec<(u64, Hash)>
         let hash = header.hash(collection, job.first_seq + job.count);
         edge.push(hash);
         roots.push((edge.size(), edge.root()));
-        (id, previous_hash) = (id + 1, hash);
+        id += 1;
+        previous_hash = hash;
     }
     Ok(roots)
 }
