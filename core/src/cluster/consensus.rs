@@ -31,8 +31,8 @@ use crate::host::sync::Mutex;
 use crate::shard::Shard;
 use crate::shard::replica::agreement::Agreement;
 
-/// Interval for checking that the epoch matches the role of the node. A former leader can apply its own opening late, and no
-/// notification reports this.
+/// Interval for checking that the epoch matches the role of the node. A former leader can apply the entry that opens
+/// its epoch late, and no notification reports this.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
 /// Pause before a leader retries to open an epoch. It is short because no client can write in the meantime.
 const OPEN_AGAIN: Duration = Duration::from_millis(20);
@@ -40,11 +40,11 @@ const OPEN_AGAIN: Duration = Duration::from_millis(20);
 /// Time limit for building a snapshot. It only reads the last restart point.
 const SNAPSHOT_WITHIN: Duration = Duration::from_secs(5);
 
-/// Entries of a follower up to this size may be synced on the thread of Raft. On a slow disk, larger ones can take longer
-/// than the time until an election.
+/// Entries of a follower up to this size may be synced on the thread of Raft. On a slow disk, larger ones can take
+/// longer than the time until an election.
 const SYNCED_HERE_BYTES_MAX: usize = 2 << 20;
 
-/// Number of the group of each cluster that has only one.
+/// The number of the first group. Every cluster has it, and most have no other.
 pub const GROUP: u32 = 0;
 
 /// A node's handle on its group.
@@ -71,33 +71,34 @@ pub struct Settings {
     raft: Arc<Config>,
     /// Interval of the heartbeats that the leader sends.
     heartbeat: Duration,
-    /// Time limit for the answer to a heartbeat or to a request with entries.
+    /// Time limit for the response to a heartbeat or to a request with entries.
     answer_within: Duration,
 }
 
 /// Returns the settings of a group with this `timing`.
 pub fn config(timing: &Timing) -> Result<Settings> {
     let Timing { heartbeat_ms, election_ms } = *timing;
-    // A follower waits for at most four times `election_ms` before it asks for votes. So if a leader sends entries but gets
-    // no answers, the followers elect another one before it sends the entries again.
+    // A follower waits for at most four times `election_ms` before it asks for votes. So if a leader sends entries but
+    // gets no responses, the followers elect another one before it sends the entries again.
     let answer_ms = 5 * election_ms;
     let config = Config {
-        // `leading/heartbeats.rs` sends the heartbeats, and does so more often. This is the time that a removed leader gives its
-        // successor, and after which openraft logs a heartbeat as late.
+        // `leader/heartbeats.rs` sends the heartbeats, and does so more often. This is the time that a removed leader
+        // gives its successor, and after which openraft logs a heartbeat as late.
         heartbeat_interval: (election_ms * 4 / 5).max(heartbeat_ms),
         enable_heartbeat: false,
         // A follower that gets no message waits for the maximum, and then for a random time between the two.
         election_timeout_min: election_ms,
         election_timeout_max: 2 * election_ms,
-        // `membership/returning.rs` allows elections when the node knows what it has promised to the others.
+        // `membership/rejoin.rs` allows elections when the node knows what it has promised to the others.
         enable_elect: false,
         // Without it, a node that was disconnected would force an election when it reconnects.
         enable_pre_vote: Some(true),
         // A restarted leader has lost its locks and transactions, so it must be elected again.
         enable_leader_restore: Some(false),
-        // A leader that has lost its quorum sends nothing for this time, so that the nodes that hear it can elect another one.
+        // A leader that has lost its quorum sends nothing for this time, so that the nodes that hear it can elect
+        // another one.
         quorum_loss_probe_interval: Some(8 * election_ms),
-        // The restart points of the shard are the snapshots, and `Consensus::covered` decides what the log keeps.
+        // The restart points of the shard are the snapshots, and `RaftConsensus::covered` decides what the log keeps.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         // Time limit for the request that a node copies all data.
@@ -121,7 +122,7 @@ pub trait Waiting: Clone + Send + Sync + 'static {
     /// Runs `future` in the background.
     fn run_later(&self, future: impl Future<Output = ()> + Send + 'static);
 
-    /// Runs `act` in the background, on a thread that it may block.
+    /// Runs `task` in the background, on a thread that it may block.
     fn block_later(&self, act: impl FnOnce() + Send + 'static);
 
     /// Runs `sync`, which makes entries of a follower durable. It may also run on the calling thread, the one of Raft,
@@ -130,8 +131,8 @@ pub trait Waiting: Clone + Send + Sync + 'static {
         self.block_later(sync);
     }
 
-    /// Returns the pause before the next run of a task that runs every `interval`. It may be shorter, so that the tasks of
-    /// many groups wake together.
+    /// Returns the pause before the next run of a task that runs every `interval`. It may be shorter, so that the
+    /// tasks of many groups wake together.
     fn until_next(&self, interval: Duration) -> Duration {
         interval
     }
@@ -290,12 +291,13 @@ pub struct Start<C: GroupTypes, N, W> {
     pub log: RaftLog,
     /// How much of the log this node always keeps, in bytes.
     pub log_bytes_max: u64,
-    /// How much of the log this node keeps while it leads and another node lacks entries, in bytes. This includes nodes
-    /// that copy the ledgers, which need all entries since the beginning of the copy.
+    /// How much of the log this node keeps while it leads and another node lacks entries, in bytes. This includes
+    /// nodes that copy the ledgers, which need all entries since the beginning of the copy.
     pub behind_bytes_max: u64,
-    /// Receives the newest entry that this node announces as committed. [`Rounds`](super::leading::rounds::Rounds) need it.
+    /// Receives the newest entry that this node announces as committed.
+    /// [`ReadIndex`](super::leader::read_index::ReadIndex) need it.
     pub announced: Announced,
-    /// The leases of this node, if it uses them. Its rounds need them too.
+    /// The leases of this node, if it uses them. `ReadIndex` needs them too.
     pub leases: Option<Arc<Leases<C>>>,
     /// How the shard's threads wait for the runtime.
     pub waiting: W,
@@ -314,6 +316,7 @@ where
     let shard = &database.shard;
     let Start { number, config, network, log, log_bytes_max, behind_bytes_max, .. } = start;
     let Start { announced, leases, waiting, patience, .. } = start;
+    // Start Raft with the shard as its state machine.
     let blocking = waiting.clone();
     let background: Background = Arc::new(move |act| blocking.block_later(act));
     let role = shard.clone();
@@ -326,6 +329,7 @@ where
     if log.orders_erasure() {
         shard.erasure.note_due();
     }
+    // Send the writes of the shard through Raft from now on.
     let erasing = Mutex::default();
     let suspended = Arc::<Notify>::default();
     let agreement = Consensus {
@@ -349,7 +353,8 @@ where
     Ok(node)
 }
 
-/// Chooses the thread that syncs new entries. The leader sends them to the other nodes while another thread syncs them.
+/// Chooses the thread that syncs new entries. The leader sends them to the other nodes while another thread syncs
+/// them.
 pub(super) fn syncing(
     waiting: impl Waiting,
     leads: impl Fn() -> bool + Send + Sync + 'static,

@@ -1,13 +1,14 @@
-//! Replication with Raft (feature `cluster`). openraft implements the protocol. This module provides its storage, which
-//! is a write-ahead log ([`RaftLog`]), and its state machine, which is a shard ([`Replica`], [`consensus`]).
+//! Replication with Raft (feature `cluster`). openraft implements the protocol. This module provides its storage,
+//! which is a write-ahead log ([`RaftLog`]), and its state machine, which is a shard ([`ShardStateMachine`],
+//! [`consensus`]).
 //!
 //! | folder | job |
 //! |---|---|
 //! | `log/` | the Raft log of a replica |
 //! | `peer/` | connections between nodes |
-//! | `leading/` | heartbeats, confirming the lead for reads, and leases |
-//! | `membership/` | founding, joining, leaving and recovering a cluster |
-//! | `data/` | copying and comparing the files of nodes |
+//! | `leader/` | heartbeats, confirming the leadership for reads, and leases |
+//! | `membership/` | bootstrapping, joining, leaving and recovering a cluster |
+//! | `state_transfer/` | copying and comparing the files of nodes |
 
 pub mod consensus;
 pub mod data;

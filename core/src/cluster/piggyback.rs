@@ -1,27 +1,29 @@
-//! Changes four things about the requests of openraft to other nodes.
+//! Wraps the network of openraft, and changes commit indexes, snapshots, timeouts and responses.
 //!
 //! **Commit indexes** are sent to followers together with the next entries.
 //!
 //! After each commit, openraft sends every follower a request without entries, so that the follower applies what was
 //! committed. While clients write, the next entries follow within a millisecond, and their request contains the newest
 //! commit index too. So a request without entries waits for a short time, and is left out if another one follows.
-//! After a batch of many writers it waits longer, because the leader needs longer to answer them and to evaluate their next writes.
+//! After a batch of many writers it waits longer, because the leader needs longer to answer them and to evaluate their
+//! next writes.
 //!
 //! This is safe, because Raft tolerates lost messages. A request that is left out is never reported as answered, so it
 //! proves neither that a follower has an entry nor that the leader still leads. Heartbeats are not delayed. They also
 //! contain the commit index.
 //!
-//! The newest commit index that was sent is noted ([`Announced`]), because followers can apply an entry before the leader.
+//! The newest commit index that was sent is noted ([`AnnouncedCommit`]), because followers can apply an entry before
+//! the leader.
 //!
 //! **Snapshots** are sent to a node that lacks deleted entries. openraft repeats this until it succeeds. The node
 //! copies the ledgers of another one instead, and then starts again. So before each attempt, the leader asks whether
-//! the node has everything that the snapshot contains. If it has, the snapshot counts as sent. Otherwise the node would
-//! copy the ledgers again and again.
+//! the node has everything that the snapshot contains. If it has, the snapshot counts as sent. Otherwise the node
+//! would copy the ledgers again and again.
 //!
-//! **Time limits** of heartbeats and of requests with entries are one heartbeat interval in openraft. In a slow network, the
-//! answers would arrive later, and no entry could be committed. So these requests have a longer limit.
+//! **Time limits** of heartbeats and of requests with entries are one heartbeat interval in openraft. In a slow
+//! network, the answers would arrive later, and no entry could be committed. So these requests have a longer limit.
 //!
-//! **Answers** wait until every node with a lease has the entries, too (`leading/leases`).
+//! **Responses** wait until every node with a lease has the entries, too (`leader/leases`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -49,7 +51,7 @@ use crate::shard::replica::agreed::batch_length;
 
 /// Followers know the commit index within this time if no entries follow.
 const COMMIT_WITHIN: Duration = Duration::from_millis(2);
-/// After a large batch, they know it within this time for each of its writes, up to [`COMMIT_WITHIN_MAX`].
+/// After a large batch, they know it within this time for each of its writes, up to [`COMMIT_DELAY_MAX`].
 const EACH_WRITE: Duration = Duration::from_micros(100);
 const COMMIT_WITHIN_MAX: Duration = Duration::from_millis(20);
 
@@ -63,7 +65,7 @@ impl Announced {
         self.0.load(Ordering::Acquire)
     }
 
-    /// Notes the committed entry of a request, before it is sent.
+    /// Records the committed entry of a request, before it is sent.
     fn note<C: GroupTypes>(&self, request: &AppendEntriesRequest<C>) {
         let committed = request.leader_commit.as_ref().map_or(0, |committed| committed.index);
         self.0.fetch_max(committed, Ordering::AcqRel);
@@ -75,7 +77,7 @@ fn writes_in(entry: &Entry) -> u32 {
     if let Payload::Normal(command) = &entry.payload { batch_length(command.entry()) } else { 0 }
 }
 
-/// Leaves out requests without entries that are soon followed by another request. None waits longer than `within_max`.
+/// Leaves out requests without entries that are soon followed by another request. None waits longer than `delay_max`.
 fn with_next_entries<C, S>(
     requests: S,
     within_max: Duration,
@@ -101,10 +103,10 @@ where
     })
 }
 
-/// The answers of another node to requests with entries.
+/// The responses of another node to requests with entries.
 type Answers<'s, C> = BoxStream<'s, Result<AppendResult<C>, RPCError<C>>>;
 
-/// Delays each answer of the node `target` until `leases` release it.
+/// Delays each response of the node `target` until `leases` release it.
 fn released<C: GroupTypes>(
     answers: Answers<'_, C>,
     target: NodeId,
@@ -124,7 +126,7 @@ fn released<C: GroupTypes>(
 /// Creates the connections of a node, which make these changes.
 pub(super) struct Piggybacking<C: GroupTypes, N> {
     pub network: N,
-    /// Time limit for the answer to a heartbeat or to a request with entries.
+    /// Time limit for the response to a heartbeat or to a request with entries.
     pub answer_within: Duration,
     pub announced: Announced,
     pub leases: Option<Arc<Leases<C>>>,

@@ -1,7 +1,7 @@
 //! The Raft state machine of a shard: applies committed entries.
 //!
-//! The shard itself records which entries are applied, and its restart point serves as openraft's snapshot. No separate
-//! snapshot is written. A replica that lacks purged entries copies the ledgers of another one.
+//! The shard itself records which entries are applied, and its restart point serves as openraft's snapshot. No
+//! separate snapshot is written. A replica that lacks purged entries copies the ledgers of another one.
 //!
 //! Small entries are applied on the thread of Raft. Large ones take long, so another thread applies them, and Raft can
 //! answer the other nodes meanwhile.
@@ -26,7 +26,8 @@ use crate::error::{Code, Error, Result};
 use crate::shard::Shard;
 use crate::shard::replica::member::{LogPosition, Member};
 
-/// Commands up to this size are applied on the thread of Raft. A batch of 256 small writes fits, and takes about a millisecond.
+/// Commands up to this size are applied on the thread of Raft. A batch of 256 small writes fits, and takes about a
+/// millisecond.
 const APPLIED_HERE_BYTES_MAX: usize = 128 << 10;
 
 /// The state machine of a shard's group. Clones refer to the same replica.
@@ -45,7 +46,7 @@ impl<C> Clone for Replica<C> {
 
 impl<C> Replica<C> {
     /// Creates the state machine of a shard. The shard must have been opened as a node of a cluster, and `log` must be
-    /// the log of its group. Large entries are applied by `background`.
+    /// the log of its group. Large entries are applied by `spawn_blocking`.
     pub fn of(shard: Arc<Shard>, log: LogReader, background: Background) -> Self {
         Replica { shard, log, background, types: PhantomData }
     }
@@ -55,7 +56,7 @@ impl<C> Replica<C> {
         &self.shard
     }
 
-    /// Applies the command at `at`. Returns when it is applied.
+    /// Applies the command at `log_position`. Returns when it is applied.
     async fn apply_command(&self, at: LogPosition, command: Command) -> Result<()> {
         if command.entry().len() <= APPLIED_HERE_BYTES_MAX {
             return self.shard.apply_agreed(at, command.entry());
@@ -104,7 +105,7 @@ impl<C: GroupTypes> RaftStateMachine<C> for Replica<C> {
         S: Stream<Item = io::Result<EntryResponder<C>>> + Unpin + OptionalSend,
     {
         if !self.shard.leads() {
-            // The commit index arrived together with newer entries. The leader waits for the answer that they are
+            // The commit index arrived together with newer entries. The leader waits for the response that they are
             // stored, so let that task run first.
             yield_now().await;
         }
@@ -137,8 +138,8 @@ impl<C: GroupTypes> RaftStateMachine<C> for Replica<C> {
     }
 
     /// Returns the snapshot for a node that lacks deleted entries. It ends with the last deleted entry and not at the
-    /// restart point, so that a node that has all deleted entries can continue with the log. Raft sends entries that are
-    /// to be deleted only to nodes that are already receiving them, so they count as deleted.
+    /// restart point, so that a node that has all deleted entries can continue with the log. Raft sends entries that
+    /// are to be deleted only to nodes that are already receiving them, so they count as deleted.
     async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<C, ()>>> {
         let mut snapshot = self.build_snapshot().await?;
         snapshot.meta.last_log_id = self.log.last_unneeded().or(snapshot.meta.last_log_id);

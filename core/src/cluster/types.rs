@@ -78,8 +78,8 @@ impl<C> GroupTypes for C where
 {
 }
 
-/// An entry that a shard has proposed, as it is stored in the log and sent to other nodes. The constructor makes sure that
-/// it fits into a log frame, so the log never rejects it.
+/// An entry that a shard has proposed, as it is stored in the log and sent to other nodes. The constructor makes sure
+/// that it fits into a log frame, so the log never rejects it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Command(Bytes);
 

@@ -1,28 +1,29 @@
-//! A cluster with several Raft groups. Each collection is in one group, and each group has replicas on some of the nodes. Callers
-//! do not see groups.
+//! A cluster with several Raft groups. Each collection is in one group, and each group has replicas on some of the
+//! nodes. Callers do not see groups.
 //!
 //! ```text
 //!   a call on one collection ───────────▶ the server sends it to the leader of its group
 //!
-//!   all other calls ──▶ ClusterEngine ───────▶ Hub ──┬── this node leads the group: answered here
-//!                         transactions, feeds,       └── Links ──▶ the hub of its leader
+//!   all other calls ──▶ ClusterEngine ─▶ GroupRouter ┬── this node leads the group: answered here
+//!                         transactions, feeds,       └── GroupTransport ──▶ the router of its leader
 //!                         lists, backups
 //! ```
 //!
 //! | part | content |
 //! |---|---|
-//! | `messages/` | calls to the leader of a group |
-//! | `whole/` | operations on the whole database |
+//! | `rpc/` | calls to the leader of a group |
+//! | `fan_out/` | operations on the whole database |
 //! | `transactions/` | a transaction on the node of its client, and its parts on the leaders of the groups |
 //! | `placement/` | finding and moving collections; where replicas and leaders are |
 //! | `healing/` | replacing nodes that stay silent, also in a cluster with one group |
 //! | `recovery/` | continuing a further group that has lost its majority |
-//! | `raft.rs` | the Raft group of a replica |
+//! | `raft_group.rs` | the Raft group of a replica |
 //!
-//! A node needs only the system collection of group 0 (`shard/replica/light.rs`). So its other collections are always read through calls.
+//! A node needs only the system collection of group 0 (`shard/replica/light.rs`). So its other collections are always
+//! read through calls.
 //!
-//! Everything here blocks its thread and has no threads of its own. The network and pauses are behind [`Links`]. So a simulation
-//! runs the same code as a server, and repeats it from a seed.
+//! Everything here blocks its thread and has no threads of its own. The network and pauses are behind
+//! [`GroupTransport`]. So a simulation runs the same code as a server, and repeats it from a seed.
 
 mod healing;
 mod messages;

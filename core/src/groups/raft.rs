@@ -1,4 +1,4 @@
-//! A replica's Raft group as a [`Lead`].
+//! Implements [`RaftGroup`] with openraft.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ const CHANGE_WITHIN: Duration = Duration::from_secs(5);
 pub struct RaftLead<C: GroupTypes, N: RaftNetworkFactory<C>, W> {
     /// The node.
     pub node: Node<C>,
-    /// Confirms its lead.
+    /// Confirms its leadership.
     pub rounds: Arc<Rounds<C, N>>,
     /// The same process in group 0, which knows the addresses of all nodes.
     pub root: Node<C>,
@@ -118,7 +118,7 @@ where
 
     fn confirm(&self, permit: Permit) -> Result<()> {
         self.waiting.wait(async {
-            // The caller may wait until its own replica has the entries that the answer names.
+            // The caller may wait until its own replica has the entries that the response names.
             self.rounds.announce().await;
             self.rounds.confirm(permit).await
         })

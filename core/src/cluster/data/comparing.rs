@@ -1,5 +1,5 @@
-//! Compares the ledgers of nodes. All nodes apply the same entries and end their blocks at the same records. The header
-//! of a block contains the hash of everything before it, so equal headers mean equal ledgers.
+//! Compares the ledgers of nodes. All nodes apply the same entries and end their blocks at the same records. The
+//! header of a block contains the hash of everything before it, so equal headers mean equal ledgers.
 
 use blockdb_proto::cluster::LedgerEnd;
 use bytes::Bytes;
@@ -19,8 +19,8 @@ pub fn ends(database: &Database) -> Vec<LedgerEnd> {
     state.collections.iter().map(end).filter(|end| end.end > 0).collect()
 }
 
-/// Returns the collections whose ledgers differ from those of another node, which end at `ends`. Skips ledgers that are
-/// shorter on this node; the next comparison covers them.
+/// Returns the collections whose ledgers differ from those of another node, which end at `ends`. Skips ledgers that
+/// are shorter on this node; the next comparison covers them.
 pub fn differing(database: &Database, ends: &[LedgerEnd]) -> Result<Vec<Bytes>> {
     let state = database.shard.snapshot();
     let mut differing = Vec::new();

@@ -1,5 +1,5 @@
 //! Sends the data of this node to a new node, or to a node that lacks purged log entries: the ledger files, the keys
-//! and the restart point. `receiving.rs` is the other side. A light node gets only the system collection.
+//! and the restart point. `copy_receiver.rs` is the other side. A light node gets only the system collection.
 //!
 //! Ledger files only grow. The next opening cuts off everything after the end that the restart point names, so files
 //! can be sent while the sender writes to them. The restart point is sent last. A backup instead would need the disk
@@ -25,8 +25,8 @@ pub(super) const PIECE_BYTES: usize = 1 << 20;
 /// Name of the piece that contains the restart point.
 pub(in crate::cluster) const RESTART: &str = "restart";
 
-/// Sends everything that node `node` needs, in pieces. `give` is called for each piece. Fails if this node has stopped,
-/// and before the first piece if `node` is not a member.
+/// Sends everything that node `node` needs, in pieces. `send_piece` is called for each piece. Fails if this node has
+/// stopped, and before the first piece if `node` is not a member.
 pub fn send(
     database: &Database,
     node: u64,
@@ -34,8 +34,9 @@ pub fn send(
 ) -> Result<()> {
     database.check_open()?;
     let shard = &database.shard;
-    // A node that is starting sends its last restart point. This names the log entries that the node waits for, and the
-    // receiver then waits for them too. It must get the data now, because the two may need each other for a majority.
+    // A node that is starting sends its last restart point. This names the log entries that the node waits for, and
+    // the receiver then waits for them too. It must get the data now, because the two may need each other for a
+    // majority.
     if database.has_caught_up() {
         if shard.leads() {
             shard.seal_all()?;
@@ -99,7 +100,8 @@ pub fn send(
     give(CopyPiece { path: RESTART.to_owned(), offset: 0, bytes })
 }
 
-/// Whether a file is part of a ledger, a key or a signed checkpoint. Other files are rebuilt, or sent by `derived.rs`.
+/// Whether a file is part of a ledger, a key or a signed checkpoint. Other files are rebuilt, or sent by
+/// `derived_files.rs`.
 fn belongs(folder: &Path, name: &str) -> bool {
     // A purge and an erasure write new segments under temporary names.
     let is_segment = name.starts_with("blockchain_") && name.ends_with(".dat");

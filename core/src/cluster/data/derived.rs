@@ -1,8 +1,8 @@
-//! Sends the tables and columns of collections with archived segments to a new replica. Rebuilding them would fetch the whole
-//! archive.
+//! Sends the tables and columns of collections with archived segments to a new replica. Rebuilding them would fetch
+//! the whole archive.
 //!
-//! Each manifest is the one that was in use when the restart point was taken. So the receiver has files as a crash of the sender
-//! would leave them, and opens them in the same way.
+//! Each manifest is the one that was in use when the restart point was taken. So the receiver has files as a crash of
+//! the sender would leave them, and opens them in the same way.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -51,7 +51,8 @@ pub fn with_restart_point(shard: &Shard) -> Result<(RestartPoint, Vec<DerivedSna
             .iter()
             .all(|taken| DerivedSnapshot::of(&taken.collection).manifest == taken.manifest)
         {
-            // An earlier program refuses such a manifest, after it has deleted its own data. Without one, it rebuilds the tables.
+            // An earlier program refuses such a manifest, after it has deleted its own data. Without one, it rebuilds
+            // the tables.
             let has_new_words = |taken: &DerivedSnapshot| {
                 taken.manifest.indexes.iter().any(|index| index.has_all_words)
             };
@@ -80,7 +81,7 @@ impl DerivedSnapshot {
         self.collection.id
     }
 
-    /// Passes all files to `give`, in pieces.
+    /// Passes all files to `send_piece`, in pieces.
     pub fn send(
         &self,
         env: &Environment,

@@ -1,10 +1,10 @@
 //! Decides whether a node has to delete its data and copy that of another node, because the leader has deleted log
 //! entries that the node lacks.
 //!
-//! The leader compares the logs before it requests this (`piggyback.rs`). But its process may have been paused since
-//! then, and another leader may have sent the entries. So the node compares the request with its own vote and log. It
-//! does so when the request arrives, and again directly before it deletes anything, when it has stopped and nothing can
-//! change any more (`receiving.rs`).
+//! The leader compares the logs before it requests this (`network_adapter.rs`). But its process may have been paused
+//! since then, and another leader may have sent the entries. So the node compares the request with its own vote and
+//! log. It does so when the request arrives, and again directly before it deletes anything, when it has stopped and
+//! nothing can change any more (`copy_receiver.rs`).
 
 use crate::cluster::log::state::GroupState;
 use crate::cluster::types::{LogId, Vote};
@@ -20,8 +20,8 @@ pub struct MissingEntries {
 }
 
 impl MissingEntries {
-    /// Returns the reason why a node with the state `own` keeps its data. Returns `None` if the node has to copy all
-    /// data.
+    /// Returns the reason why a node with the state `local_state` keeps its data. Returns `None` if the node has to
+    /// copy all data.
     pub(in crate::cluster) fn refusal(&self, own: &GroupState) -> Option<String> {
         let MissingEntries { leader, last } = self;
         if bug!("copy_without_check") {

@@ -1,13 +1,13 @@
 //! Receives the data of another node in the folder of a new node, or of a node that lacks purged log entries. The node
 //! verifies all hashes, and then applies the group's log from that point. Tables and indexes are rebuilt, unless they
-//! were copied (`derived.rs`).
+//! were copied (`derived_files.rs`).
 //!
-//! The restart point is stored last. Without it the folder is not a database, and an interrupted copy starts again. The
-//! file `copying` marks such a folder.
+//! The restart point is stored last. Without it the folder is not a database, and an interrupted copy starts again.
+//! The file `copying` marks such a folder.
 //!
-//! A node that replaces its data keeps its Raft log until the end. The log contains the vote of the node, without which
-//! it could vote twice in one term. It also shows which entries the node has confirmed to a leader. A copy that lacks
-//! one of them is refused, because the leader may have counted this node when it acknowledged the write.
+//! A node that replaces its data keeps its Raft log until the end. The log contains the vote of the node, without
+//! which it could vote twice in one term. It also shows which entries the node has confirmed to a leader. A copy that
+//! lacks one of them is refused, because the leader may have counted this node when it acknowledged the write.
 
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
@@ -31,8 +31,8 @@ use crate::disk::{Vfs, VfsFile, VfsLock};
 use crate::error::{Code, Error, Result, Storage};
 use crate::shard::background::restart::RestartPoint;
 
-/// Returns the restart point that an incomplete copy replaces, and the id of its database. If there was no database, the
-/// restart point is empty, and the id identifies the folder.
+/// Returns the restart point that an incomplete copy replaces, and the id of its database. If there was no database,
+/// the restart point is empty, and the id identifies the folder.
 pub(in crate::cluster) fn replaced(
     vfs: &dyn Vfs,
     dir: &Path,
@@ -40,8 +40,8 @@ pub(in crate::cluster) fn replaced(
     RestartPoint::read(vfs, &dir.join(COPYING), SHARD)
 }
 
-/// Returns the identity of the node in `dir` and the addresses of the others, if the process of the node ended during a
-/// copy. The node has no data then, and must copy it again.
+/// Returns the identity of the node in `dir` and the addresses of the others, if the process of the node ended during
+/// a copy. The node has no data then, and must copy it again.
 pub fn interrupted(options: &Options, dir: &Path) -> Result<Option<(Target, Vec<String>)>> {
     let vfs = &*options.host.vfs;
     if RestartPoint::load(vfs, dir, SHARD)?.is_some() {
@@ -51,13 +51,13 @@ pub fn interrupted(options: &Options, dir: &Path) -> Result<Option<(Target, Vec<
     node.map(|node| members::others_than(&node, options.group, None)).transpose()
 }
 
-/// A folder for a copy. It is locked until this value is dropped, so no other process changes it between two attempts to
-/// copy.
+/// A folder for a copy. It is locked until this value is dropped, so no other process changes it between two attempts
+/// to copy.
 #[derive(Debug)]
 pub struct ReceivingFolder {
     options: Options,
     dir: PathBuf,
-    /// The content of the mark: see [`replaced`].
+    /// The content of the marker file: see [`read_copy_marker`].
     before: (CollectionId, RestartPoint),
     _lock: Box<dyn VfsLock>,
 }
@@ -68,7 +68,8 @@ impl ReceivingFolder {
     pub fn without_data(dir: &Path, options: &Options) -> Result<ReceivingFolder> {
         let vfs = &*options.host.vfs;
         let lock = take_lock(vfs, dir, true)?;
-        // A mark does not change this. A failed attempt to join leaves one, and a database can be created later.
+        // A marker file does not rule out a database. A failed attempt to join leaves the marker, and a database can
+        // be created later.
         if RestartPoint::load(vfs, dir, SHARD)?.is_some() {
             return Err(Error::invalid(format!(
                 "{} already contains a database: a new node needs an empty folder",
@@ -103,10 +104,10 @@ impl ReceivingFolder {
         Ok(ReceivingFolder { options: options.clone(), dir: dir.to_owned(), before, _lock: lock })
     }
 
-    /// Prepares the folder of a node that has stopped because it lacks `missing`. Returns `None` if it does not, because
-    /// its vote or log has changed since the leader compared the logs. Then the node keeps its data. Nothing can change
-    /// after this check, because a node runs only with the lock of its folder. Without `missing`, the node must be a light
-    /// one that is to get all data.
+    /// Prepares the folder of a node that has stopped because it lacks `missing`. Returns `None` if it does not,
+    /// because its vote or log has changed since the leader compared the logs. Then the node keeps its data. Nothing
+    /// can change after this check, because a node runs only with the lock of its folder. Without `missing`, the node
+    /// must be a light one that is to get all data.
     pub fn of_node(
         dir: &Path,
         options: &Options,
@@ -156,8 +157,8 @@ impl ReceivingFolder {
     }
 }
 
-/// Turns the folder of a node into that of a new node whose copy was interrupted. The next copy replaces its replica of group 0, and
-/// keeps those of further groups. The caller must hold the lock of the folder.
+/// Turns the folder of a node into that of a new node whose copy was interrupted. The next copy replaces its replica
+/// of group 0, and keeps those of further groups. The caller must hold the lock of the folder.
 pub(in crate::cluster) fn forget_node(options: &Options, dir: &Path) -> Result<()> {
     let vfs = &*options.host.vfs;
     mark(vfs, dir, &(CollectionId::random(&*options.host.random), RestartPoint::default()))?;
@@ -172,7 +173,7 @@ fn remove_restart_point(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
     synced.during("remove", &restart)
 }
 
-/// Stores the mark of a folder with an incomplete copy.
+/// Stores the marker file of a folder with an incomplete copy.
 fn mark(vfs: &dyn Vfs, dir: &Path, (id, before): &(CollectionId, RestartPoint)) -> Result<()> {
     Replacement::of(&dir.join(COPYING))
         .readers(Readers::Group)
@@ -285,8 +286,8 @@ fn checked_name(name: &str) -> Result<&Path> {
     }
 }
 
-/// Fails if a folder that a copy empties has a file. No attempt to join has marked `dir`, so the file belongs to another
-/// program.
+/// Fails if a folder that a copy empties has a file. No attempt to join has marked `dir`, so the file belongs to
+/// another program.
 fn refuse_files(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
     for folder in FOLDERS.iter().map(|folder| dir.join(folder)).chain([log_folder(dir)]) {
         if let Some(file) = first_file(vfs, &folder)? {
@@ -316,7 +317,7 @@ pub(crate) fn remove_within(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
     remove_others(vfs, dir, None)
 }
 
-/// [`remove_within`], except for the file `kept` directly in the folder.
+/// [`remove_contents`], except for the file `exception` directly in the folder.
 fn remove_others(vfs: &dyn Vfs, dir: &Path, kept: Option<&Path>) -> Result<()> {
     for entry in list_found(vfs, dir)? {
         let path = dir.join(&entry.name);

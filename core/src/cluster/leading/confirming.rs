@@ -1,24 +1,24 @@
-//! The question of a leader whether a voter has voted for a later one.
+//! The probe with which a leader checks that a voter has not voted for a later leader.
 //!
-//! The question is a valid request of Raft: it adds no entries, and names the first entry of all as committed. A node of
-//! an earlier version passes it to Raft, which gives the same answer. This version answers from memory, so that Raft does
-//! not run, and the answer does not wait until the node has synced its log.
+//! The probe is a valid AppendEntries request: it adds no entries, and names the first entry of all as committed. A
+//! node of an earlier version passes it to Raft, which gives the same response. This version responds from memory, so
+//! that Raft does not run, and the response does not wait until the node has synced its log.
 //!
-//! A node notes its vote in memory before it stores it, and stores it before it answers a candidate. So if the answer is
-//! that the node has not voted for a later leader, no candidate has its vote yet.
+//! A node notes its vote in memory before it stores it, and stores it before it answers a candidate. So if the
+//! response is that the node has not voted for a later leader, no candidate has its vote yet.
 
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 
 use crate::cluster::log::raft_log::RaftLog;
 use crate::cluster::types::{GroupTypes, LogId, Vote};
 
-/// The entry that only this question names as committed. A heartbeat of a new cluster can do so too. Then the answer is
+/// The commit position that identifies a probe. A heartbeat of a new cluster can have it too. Then the response is
 /// right as well.
 fn first_entry() -> LogId {
     LogId::new_term_index(0, 0)
 }
 
-/// Creates the question of the leader that was elected with `vote`.
+/// Creates the probe of the leader that was elected with `vote`.
 pub(in crate::cluster) fn question<C: GroupTypes>(vote: Vote) -> AppendEntriesRequest<C> {
     AppendEntriesRequest {
         vote,
@@ -28,15 +28,15 @@ pub(in crate::cluster) fn question<C: GroupTypes>(vote: Vote) -> AppendEntriesRe
     }
 }
 
-/// Whether `request` is this question.
+/// Whether `request` is a leadership probe.
 pub(in crate::cluster) fn is_question<C: GroupTypes>(request: &AppendEntriesRequest<C>) -> bool {
     request.entries.is_empty()
         && request.prev_log_id.is_none()
         && request.leader_commit == Some(first_entry())
 }
 
-/// Answers `request` if it is this question. `log` is the log of the node that answers. Returns `None` if Raft must answer,
-/// because it is another request, or because the node does not follow this leader yet.
+/// Responds to `request` if it is a probe. `log` is the log of this node. Returns `None` if Raft must respond, because
+/// it is another request, or because the node does not follow this leader yet.
 pub fn answer<C: GroupTypes>(
     request: &AppendEntriesRequest<C>,
     log: &RaftLog,

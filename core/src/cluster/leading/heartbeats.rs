@@ -1,7 +1,7 @@
 //! Sends the heartbeats of the leader.
 //!
-//! The timer of openraft would wake each group at a time of its own. This task requests the heartbeats of all groups of a node
-//! at the same moments, so that they share wake-ups and system calls.
+//! The timer of openraft would wake each group at a time of its own. This task requests the heartbeats of all groups
+//! of a node at the same moments, so that they share wake-ups and system calls.
 //!
 //! An answered request with entries proves the same as a heartbeat, so a leader that writes sends no heartbeats.
 
@@ -31,7 +31,7 @@ pub(in crate::cluster) async fn send<C: GroupTypes>(
     }
 }
 
-/// Whether there are other nodes, and each has answered a request that was sent within the last `within`.
+/// Whether there are other nodes, and each has answered a request that was sent within the last `window`.
 fn all_have_answered<C: GroupTypes>(node: &Node<C>, within: Duration) -> bool {
     let metrics = node.metrics();
     let metrics = metrics.borrow_watched();

@@ -1,7 +1,7 @@
-//! Waits until a node gains or loses the lead.
+//! Waits until a node gains or loses the leadership.
 //!
-//! The metrics of a follower change with each message of its leader. A task that waits for them would wake for each write and
-//! each heartbeat. So a follower first waits until it has voted for itself.
+//! The metrics of a follower change with each message of its leader. A task that waits for them would wake for each
+//! write and each heartbeat. So a follower first waits until it has voted for itself.
 
 use openraft::ServerState;
 use openraft::async_runtime::{RecvError, WatchReceiver};
@@ -14,7 +14,7 @@ pub(in crate::cluster) fn leads<C: GroupTypes>(node: &Node<C>) -> bool {
     node.server_metrics().borrow_watched().state == ServerState::Leader
 }
 
-/// Returns when [`leads`] differs from `led`. Fails if the node has stopped.
+/// Returns when [`is_leader`] differs from `was_leader`. Fails if the node has stopped.
 pub(in crate::cluster) async fn changed<C: GroupTypes>(
     node: &Node<C>,
     led: bool,

@@ -1,34 +1,36 @@
-//! Confirms for many reads at once that this node still leads.
+//! Raft's ReadIndex: confirms for many reads at once that this node still leads.
 //!
 //! A linearizable read must see every write that was acknowledged before it began. The leader has applied all of them,
-//! unless another node has become the leader. So before a read is answered, the leader asks the other voters whether they
-//! have voted in a later term (`confirming.rs`). They answer from memory. Reads that arrive while a question is open share
-//! the next one (`shared_round.rs`).
+//! unless another node has become the leader. So before a read is answered, the leader asks the other voters whether
+//! they have voted in a later term (`leadership_probe.rs`). They answer from memory. Reads that arrive while a request
+//! is open share the next one (`shared_round.rs`).
 //!
-//! **Why this is safe.** Let T be the term in which this node opened its write epoch, and t the beginning of a round. If a
-//! majority has not voted in a term after T when it answers, then no later leader was elected before t, because its
-//! majority would share a voter with this one. So every write that was acknowledged before t belongs to a term up to T.
-//! This node has applied those of earlier terms, because they come before the entry that opened its epoch. It has applied
-//! those of T, because it acknowledges a write only afterwards. This also holds in these cases:
-//! - **Lost lead.** If this node loses the lead and gets it back, its permit still belongs to T, and a majority has voted
-//!   in a later term. So the answer is `not_leader` until this node has opened a new epoch.
-//! - **Paused process.** Answers can be read much later. They still prove that the data was the newest at time t, which is
-//!   after the read began. A question of an earlier round proves nothing for this one, so its voter is asked again.
+//! **Why this is safe.** Let T be the term in which this node opened its write epoch, and t the beginning of a round.
+//! If a majority has not voted in a term after T when it answers, then no later leader was elected before t, because
+//! its majority would share a voter with this one. So every write that was acknowledged before t belongs to a term up
+//! to T. This node has applied those of earlier terms, because they come before the entry that opened its epoch. It
+//! has applied those of T, because it acknowledges a write only afterwards. This also holds in these cases:
+//! - **Lost leadership.** If this node loses the leadership and gets it back, its permit still belongs to T, and a
+//!   majority has voted in a later term. So the response is `not_leader` until this node has opened a new epoch.
+//! - **Paused process.** Responses can be read much later. They still prove that the data was the newest at time t,
+//!   which is after the read began. A request of an earlier round proves nothing for this one, so its voter is asked
+//!   again.
 //! - **Clocks** only limit how long a round waits. Reads that rely on clocks are an option (`leases/`).
 //! - **Changed members.** A change of the voters is committed before the next one begins, and the majorities of two
 //!   successive sets overlap: openraft passes through a joint set, of which it needs both majorities. The set that
-//!   openraft reports can be older than the newest one in the log by one change. The first later leader was elected by one
-//!   of these sets, or by one that this node has proposed after t.
-//! - **Restarts.** A restarted voter knows its vote, because the vote was durable before a candidate got it. If the folder
-//!   of a voter was replaced by an older copy, the voter answers after it has learnt the votes of the others (`membership/returning.rs`).
+//!   openraft reports can be older than the newest one in the log by one change. The first later leader was elected by
+//!   one of these sets, or by one that this node has proposed after t.
+//! - **Restarts.** A restarted voter knows its vote, because the vote was durable before a candidate got it. If the
+//!   folder of a voter was replaced by an older copy, the voter answers after it has learnt the votes of the others
+//!   (`membership/rejoin.rs`).
 //!
-//! **Reads on followers.** A follower asks the leader for its newest entry, and names its own newest vote in the question
-//! ([`Support`]). This is the answer that a round would get from it, and it is from after the reads began. If the two nodes are
-//! a majority, as among three voters, no round is needed.
+//! **Reads on followers.** A follower asks the leader for its newest entry, and names its own newest vote in the
+//! request ([`VoterAck`]). This is the response that a round would get from it, and it is from after the reads began.
+//! If the two nodes are a majority, as among three voters, no round is needed.
 //!
-//! **Other nodes can be ahead.** They apply an entry as soon as they know that it is committed, which can be before the
-//! leader has applied it. A client that has read the entry there must not read older data from the leader afterwards. So
-//! the leader first applies everything that it has announced as committed ([`Rounds::catch_up`]).
+//! **Other nodes can be ahead.** They apply an entry as soon as they know that it is committed, which can be before
+//! the leader has applied it. A client that has read the entry there must not read older data from the leader
+//! afterwards. So the leader first applies everything that it has announced as committed ([`ReadIndex::catch_up`]).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,7 +61,8 @@ pub(in crate::cluster) fn not_leader(detail: impl Into<String>) -> Error {
     Error::new(Code::NotLeader, detail)
 }
 
-/// States that a node has not voted in a term after `term`. It must be made after the reads that rely on it have begun.
+/// States that a node has not voted in a term after `term`. It must be made after the reads that rely on it have
+/// begun.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Support {
     /// The number of the node.
@@ -68,21 +71,27 @@ pub struct Support {
     pub term: u64,
 }
 
-/// The rounds in which the other voters confirm the lead of this node.
+/// The rounds in which the other voters confirm the leadership of this node.
 pub struct Rounds<C = TypeConfig, N = Peers>
 where
     C: GroupTypes,
     N: RaftNetworkFactory<C>,
 {
+    /// The local Raft node, whose metrics name the voters.
     node: Node<C>,
+    /// The Raft log, which has the newest vote of this node.
     log: RaftLog,
+    /// The state machine, which has the write epoch and the applied index.
     shard: Arc<Shard>,
+    /// The newest commit index that this node has sent to another node.
     announced: Announced,
+    /// The read leases, if this node uses them.
     leases: Option<Arc<Leases<C>>>,
     /// Time limit of a round. All later reads wait for its end.
     within: Duration,
+    /// Lets concurrent reads share one round. Its result is the permit of the confirmed epoch.
     round: SharedRound<Permit>,
-    /// Locked during a round.
+    /// The connections to the other voters. The running round holds the lock.
     voters: Mutex<Voters<C, N>>,
 }
 
@@ -92,8 +101,8 @@ where
     N: RaftNetworkFactory<C>,
     N::Network: NetAppend<C>,
 {
-    /// Creates the rounds of `node`, which replicates `shard` with `log`. It was started with `announced` and `leases`, and
-    /// reaches the others through `network`.
+    /// Creates the rounds of `node`, which replicates `shard` with `log`. It was started with `announced_commit` and
+    /// `leases`, and reaches the others through `network`.
     pub fn new(
         node: Node<C>,
         log: RaftLog,
@@ -102,7 +111,7 @@ where
         leases: Option<Arc<Leases<C>>>,
         network: N,
     ) -> Self {
-        // In a slow network, an answer takes up to four fifths of the shortest time until an election.
+        // In a slow network, a response takes up to four fifths of the shortest time until an election.
         let within = Duration::from_millis(2 * node.config().election_timeout_max);
         let voters = Mutex::new(Voters::new(network, within));
         Rounds {
@@ -133,13 +142,13 @@ where
         }
     }
 
-    /// Returns the newest entry that this node has applied, after it has confirmed its lead. A node that has applied this
-    /// entry has the data for all reads that began before this call, and before `support` was made.
+    /// Returns the newest entry that this node has applied, after it has confirmed its leadership. A node that has
+    /// applied this entry has the data for all reads that began before this call, and before `ack` was made.
     pub async fn latest(&self, support: Option<Support>) -> Result<u64> {
         self.confirmed(support).await.map(|(_, applied)| applied)
     }
 
-    /// [`Rounds::latest`], and the permit whose epoch is confirmed.
+    /// [`ReadIndex::confirmed_index`], and the permit whose epoch is confirmed.
     async fn confirmed(&self, support: Option<Support>) -> Result<(Permit, u64)> {
         let permit = self.shard.permit().map_err(|_| not_leader("this node does not lead"))?;
         let applied = self.catch_up().await?;
@@ -150,8 +159,8 @@ where
         Ok((permit, applied))
     }
 
-    /// Announces the newest entry as committed, unless this was done before. Otherwise, a node that needs this entry for a
-    /// read would have to wait until it gets the next ones (`piggyback.rs`).
+    /// Announces the newest entry as committed, unless this was done before. Otherwise, a node that needs this entry
+    /// for a read would have to wait until it gets the next ones (`network_adapter.rs`).
     pub async fn announce(&self) {
         if self.announced.newest() < self.shard.snapshot().applied {
             // This fails only if the node has stopped.
@@ -159,8 +168,8 @@ where
         }
     }
 
-    /// Waits until this node has applied all entries that other nodes may have applied. Returns the newest applied entry.
-    /// Usually, this does not wait.
+    /// Waits until this node has applied all entries that other nodes may have applied. Returns the newest applied
+    /// entry. Usually, this does not wait.
     pub async fn catch_up(&self) -> Result<u64> {
         let newest = self.announced.newest();
         let applied = || self.shard.snapshot().applied;
@@ -188,7 +197,8 @@ where
         Some(if led == Some(lease.term) { lease.from.max(self.announced.newest()) } else { last })
     }
 
-    /// [`Rounds::latest`] for a node that asks for a lease of this `length`. Without `support`, this node asks itself.
+    /// [`ReadIndex::confirmed_index`] for a node that asks for a lease of this `length`. Without `ack`, this node asks
+    /// itself.
     pub async fn lease(
         &self,
         support: Option<Support>,
@@ -203,8 +213,8 @@ where
         Ok((applied, grant()))
     }
 
-    /// Renews the lease of this node while it votes, until it stops. `ask` asks another node that leads for a lease of the given
-    /// length. Returns at once if the node uses no leases.
+    /// Renews the lease of this node while it votes, until it stops. `request_lease` asks another node that leads for
+    /// a lease of the given length. Returns at once if the node uses no leases.
     pub async fn keep_lease<F: Future<Output = Option<Lease>>>(&self, ask: impl Fn(Duration) -> F) {
         let Some(leases) = &self.leases else { return };
         let length = leases.length();
@@ -250,7 +260,7 @@ where
         Ok(permit)
     }
 
-    /// Returns the question for the epoch of `permit`. Fails if this node knows that the epoch has ended.
+    /// Returns what a round must confirm for the epoch of `permit`. Fails if this node knows that the epoch has ended.
     fn ballot(&self, permit: Permit) -> Result<Ballot> {
         let ended = || not_leader("another node may lead now");
         let term = self.shard.epoch().term_of(permit).ok_or_else(ended)?;

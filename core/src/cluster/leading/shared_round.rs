@@ -1,7 +1,7 @@
-//! Shares one question to other nodes among all callers that wait for its answer.
+//! Shares one request to other nodes among all callers that wait for its response.
 //!
-//! A read may only use an answer to a question that was asked after the read began. So callers that arrive while a question
-//! is open wait for its end. Then one of them asks the next question for all that wait.
+//! A read may only use the response to a request that was sent after the read began. So callers that arrive while a
+//! request is in flight wait for its end. Then one of them sends the next request for all that wait.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -10,11 +10,12 @@ use tokio::task::yield_now;
 
 use crate::error::Result;
 
-/// How often a round lets other tasks run before it begins, as long as this brings more callers. On a busy processor, each
-/// pause brings the requests that have arrived meanwhile. On an idle one, no callers come, and the round begins at once.
+/// How often a round lets other tasks run before it begins, as long as this brings more callers. On a busy processor,
+/// each pause brings the requests that have arrived meanwhile. On an idle one, no callers come, and the round begins
+/// at once.
 const PAUSES_MAX: usize = 4;
 
-/// The rounds of a question whose answer has the type `T`.
+/// The rounds of a request whose response has the type `T`.
 pub struct SharedRound<T> {
     /// Whether a caller runs a round. It is set by compare-and-swap, and cleared when the
     /// `RoundGuard` is dropped.
@@ -54,14 +55,14 @@ fn copied<T: Clone>(result: &Result<T>) -> Result<T> {
 }
 
 impl<T: Clone> SharedRound<T> {
-    /// Returns the result of a round that begins after this call. Runs `ask` if no other caller runs a round.
+    /// Returns the result of a round that begins after this call. Runs `send_request` if no other caller runs a round.
     pub async fn result<F: Future<Output = Result<T>>>(
         &self,
         ask: impl FnOnce() -> F,
     ) -> Result<T> {
         self.calls.fetch_add(1, Ordering::Relaxed);
         let before = self.begun.load(Ordering::Acquire);
-        // This must come before the attempt to take the turn. Otherwise, the end of the other round could be missed.
+        // Subscribe before trying to become the runner. Otherwise, the end of the other round could be missed.
         let mut last = self.last.subscribe();
         loop {
             if let Some(mut turn) = self.take_turn() {
@@ -108,11 +109,11 @@ struct RoundGuard<'a, T> {
 
 impl<T> Drop for RoundGuard<'_, T> {
     fn drop(&mut self) {
-        // Release the turn first, so that the callers that wake up now can take it.
+        // Clear the flag first, so that one of the callers that wake up now can run the next round.
         self.round.is_running.store(false, Ordering::Release);
         let ended = self.ended.take();
         self.round.last.send_modify(|last| {
-            // A later round may have ended since the turn was released.
+            // A later round may have ended since the flag was cleared.
             if let Some(ended) = ended.filter(|ended| ended.number > last.number) {
                 *last = ended;
             }

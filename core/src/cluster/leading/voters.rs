@@ -1,7 +1,7 @@
 //! Asks the other voters whether they have voted for a later leader.
 //!
-//! The answers of a majority are enough. So only as many voters are asked as this needs, beginning with those that have
-//! answered last time. If they do not answer soon, all others are asked too.
+//! The responses of a majority are enough. So only as many voters are asked as this needs, beginning with those that
+//! have answered last time. If they do not answer soon, all others are asked too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,13 +19,13 @@ use crate::cluster::types::{GroupTypes, Member, NodeId, Vote};
 use crate::error::Result;
 use crate::host::bugs::bug;
 
-/// How long the first voters have for their answers before the others are asked. Within a data centre, an answer takes
-/// less than a millisecond.
+/// How long the first voters have for their responses before the others are asked. Within a data centre, a response
+/// takes less than a millisecond.
 const FIRST_WITHIN: Duration = Duration::from_millis(5);
 /// Pause before a voter that could not be reached is asked again.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
 
-/// The question of one round.
+/// The leadership that one round has to confirm, and the voters that can confirm it.
 pub(in crate::cluster) struct Ballot {
     /// The vote that elected this node.
     pub leader: Vote,
@@ -41,7 +41,7 @@ impl Ballot {
         self.sets.iter().all(majority)
     }
 
-    /// Whether the leader and the node that has sent `support` are a majority.
+    /// Whether the leader and the node that has sent `ack` are a majority.
     pub fn is_won_with(&self, support: Support) -> bool {
         let leader = self.leader.leader_id;
         let follows = support.term <= leader.term || bug!("old_vote_confirms");
@@ -63,7 +63,7 @@ impl Ballot {
     }
 }
 
-/// The answer of a voter.
+/// The response of a voter.
 enum Reply {
     /// It has not voted for another leader than the one that asks.
     Follows,
@@ -77,12 +77,12 @@ struct Answer<L> {
     voter: NodeId,
     /// The connection to the voter.
     line: L,
-    /// The round of the question.
+    /// The round of the request.
     round: u64,
     reply: Reply,
 }
 
-/// The connections to the other voters. A question stays open after its round, because cancelling it would close the
+/// The connections to the other voters. A request stays open after its round, because cancelling it would close the
 /// connection.
 pub(in crate::cluster) struct Voters<C, N>
 where
@@ -90,15 +90,15 @@ where
     N: RaftNetworkFactory<C>,
 {
     network: N,
-    /// Time limit for an answer.
+    /// Time limit for a response.
     within: Duration,
     /// Number of the last round.
     round: u64,
     /// The voters that have confirmed the last round, and this node.
     confirmed: BTreeSet<NodeId>,
-    /// Connections without an open question.
+    /// Connections without an open request.
     idle: BTreeMap<NodeId, N::Network>,
-    /// The voters with an open question.
+    /// The voters with an open request.
     asked: BTreeSet<NodeId>,
     answers: FuturesUnordered<BoxFuture<'static, Answer<N::Network>>>,
 }
@@ -121,8 +121,8 @@ where
         }
     }
 
-    /// Returns when a majority has answered that it has not voted for a later leader. Fails with `not_leader` if a voter
-    /// has.
+    /// Returns when a majority has answered that it has not voted for a later leader. Fails with `not_leader` if a
+    /// voter has.
     pub async fn confirm(&mut self, ballot: &Ballot) -> Result<()> {
         self.round += 1;
         let first = ballot.enough(&self.confirmed);
@@ -133,7 +133,7 @@ where
         self.ask(ballot, ballot.others.keys().copied().collect()).await
     }
 
-    /// Asks the voters in `wanted`, and all others if one of them cannot be reached.
+    /// Asks the voters in `targets`, and all others if one of them cannot be reached.
     async fn ask(&mut self, ballot: &Ballot, mut wanted: BTreeSet<NodeId>) -> Result<()> {
         let leader = ballot.leader;
         while !ballot.has_majority(&self.confirmed) {
@@ -167,7 +167,7 @@ where
                 }
                 Reply::Follows | Reply::Voted(_) => {
                     self.idle.insert(voter, line);
-                    // The answer to an earlier question may be older than the reads of this round.
+                    // The response to an earlier request may be older than the reads of this round.
                     if round == self.round {
                         self.confirmed.insert(voter);
                     }
@@ -177,7 +177,7 @@ where
         Ok(())
     }
 
-    /// Sends the question of this round to a voter after a `pause`.
+    /// Sends the request of this round to a voter after a `pause`.
     fn send(&mut self, voter: NodeId, mut line: N::Network, leader: Vote, pause: Duration) {
         let round = self.round;
         let option = RPCOption::new(self.within);

@@ -1,12 +1,13 @@
 //! Encoding of Raft entries and Raft state in log frames. `docs/internals/format/raft.md` describes the same format.
 //!
-//! Payload of an entry: `0x81, kind u8`, then the content. A blank entry has no content. A normal one is the entry that
-//! the shard has proposed, which includes the first two bytes. A membership is `configs u16`, then per configuration `count u16` and the node ids `u64` in
-//! ascending order; then `nodes u16`, then per node `id u64` and two addresses, each as `length u16` and UTF-8. Term and
-//! index are fields of the frame.
+//! Payload of an entry: `0x81, kind u8`, then the content. A blank entry has no content. A normal one is the entry
+//! that the shard has proposed, which includes the first two bytes. A membership is `configs u16`, then per
+//! configuration `count u16` and the node ids `u64` in ascending order; then `nodes u16`, then per node `id u64` and
+//! two addresses, each as `length u16` and UTF-8. Term and index are fields of the frame.
 //!
-//! State: `0x81, flags u8 (1 vote, 2 vote committed, 4 committed, 8 purged), oldest generation u64, vote term u64, vote
-//! node u64`, then term and index, `u64` each, of committed and of purged. Missing values are zero. All integers are
+//! State:
+//! `0x81, flags u8 (1 vote, 2 vote committed, 4 committed, 8 purged), oldest generation u64, vote term u64, vote node u64`,
+//! then term and index, `u64` each, of committed and of purged. Missing values are zero. All integers are
 //! little-endian.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -39,7 +39,7 @@ impl Flushes {
         Arc::new(Flushes { syncing, waiting: Mutex::default(), turn: Mutex::default() })
     }
 
-    /// Lets another thread or this one sync `batch`, to which `bytes` were added, and then call `report`.
+    /// Lets another thread or this one sync `batch`, to which `bytes` were added, and then call `callback`.
     pub fn add(
         self: &Arc<Self>,
         shared: &Arc<Shared>,

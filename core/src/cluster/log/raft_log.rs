@@ -67,7 +67,7 @@ impl RaftLogOptions {
 #[derive(Clone, Debug)]
 pub struct RaftLog {
     shared: Arc<Shared>,
-    /// Whether an entry found by the opening orders that documents are erased.
+    /// Whether the log contained an erasure entry when it was opened.
     orders_erasure: bool,
 }
 
@@ -117,13 +117,14 @@ impl RaftLog {
         (state.hard.vote, state.last(), state.hard.committed)
     }
 
-    /// Returns the last entry, and the index of the last one that has changed the members since the log was opened, or 0.
+    /// Returns the last entry, and the index of the last one that has changed the members since the log was opened, or
+    /// 0.
     pub(in crate::cluster) fn ends(&self) -> (Option<LogId>, u64) {
         let state = self.shared.group.state.lock();
         (state.last(), state.last_members)
     }
 
-    /// Notes that the entries up to `index` are to be deleted.
+    /// Records that the entries up to `index` are to be deleted.
     pub(in crate::cluster) fn note_unneeded(&self, index: u64) {
         let mut state = self.shared.group.state.lock();
         state.unneeded = state.unneeded.max(index);
@@ -149,8 +150,7 @@ impl RaftLog {
         self.shared.group.state.lock().index.first_behind(segments[dropped].0)
     }
 
-    /// Whether the log contained an entry that orders the erasure of documents when it was opened. Then it may also
-    /// contain these documents.
+    /// Whether the log contained an erasure entry when it was opened. Then it may also contain the erased documents.
     pub fn orders_erasure(&self) -> bool {
         self.orders_erasure
     }

@@ -1,7 +1,7 @@
 //! Reading the log of a group, for openraft. The newest entries come from memory, older ones from disk. The size of a
-//! read is limited: a limited read returns the first part of the requested entries, and a stream holds one such part at
-//! a time. Only `try_get_log_entries` returns all entries at once, as its contract requires. openraft requests at most
-//! 64 entries from it.
+//! read is limited: a limited read returns the first part of the requested entries, and a stream holds one such part
+//! at a time. Only `try_get_log_entries` returns all entries at once, as its contract requires. openraft requests at
+//! most 64 entries from it.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -41,7 +41,7 @@ impl LogReader {
         self.shared.group.state.lock().last_unneeded()
     }
 
-    /// Calls `each` for all existing entries from `first` on.
+    /// Calls `visit` for all existing entries from `first` on.
     pub(in crate::cluster) fn each_from(
         &self,
         first: u64,

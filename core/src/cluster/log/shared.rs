@@ -1,7 +1,8 @@
-//! The operations on a Raft log that its store, its readers and its background syncs share: write, commit, recycle and read.
+//! The operations on a Raft log that its store, its readers and its background syncs share: write, commit, recycle and
+//! read.
 //!
-//! Lock order: turn, writer, the state of the group. No lock is held during a sync, except for the turn, and by a purge
-//! also the writer.
+//! Lock order: the committer role, the writer, the state of the group. No lock is held during a sync, except for the
+//! committer role, and by a purge also the writer.
 //!
 //! The state in memory contains a vote as soon as the vote is in the buffer, and entries as soon as they are written.
 //! Both may not be synced yet. Raft does not use this data before it is reported as durable, and after a failure all
@@ -23,7 +24,7 @@ use crate::shard::environment::Environment;
 /// Data shared by the log, its store and its readers.
 #[derive(Debug)]
 pub(in crate::cluster) struct Shared {
-    /// Buffers and writes the frames. It is locked after `turn`, and before the state of the group.
+    /// Buffers and writes the frames. It is locked after `committer`, and before the state of the group.
     pub writer: Mutex<RaftLogWriter>,
     /// Lets one thread at a time commit a batch for all waiting threads.
     turn: CommitterRole,
@@ -129,8 +130,8 @@ impl Shared {
             let covered = write_batch(&mut writer, &mut turn)?;
             (covered, writer.log()?.sync_handle(), writer.take_written_bytes())
         };
-        // The writer is free during the sync, so Raft can append further entries. They belong to the next batch. If the
-        // sync fails, the other threads find the log unusable when it is their turn.
+        // The writer is free during the sync, so Raft can append further entries. They belong to the next batch. If
+        // the sync fails, the other threads find the log unusable when they become the committer.
         let synced = self.counted(bytes, || handle.sync())?;
         self.writer.lock().log()?.note_synced(synced);
         turn.done_batch = covered;
@@ -196,7 +197,8 @@ impl Shared {
             let oldest = writer.log()?.segments()[0].0;
             let current = writer.log()?.current_generation();
             let before = needed.map_or(current, |needed| needed.min(current)).max(oldest);
-            // The state must survive the recycling of its segment. Copy it to the newest segment, and sync that one first.
+            // The state must survive the recycling of its segment. Copy it to the newest segment, and sync that one
+            // first.
             writer.push_state(hard, Some(before))?;
             let covered = write_batch(&mut writer, &mut turn)?;
             writer.log()?.sync()?;
@@ -206,8 +208,8 @@ impl Shared {
     }
 
     /// Returns the existing entries from `start` to before `end`. If they have more than `bytes_max` bytes, returns
-    /// only the first part of them, but at least one entry. `admit` can reject the read, depending on the state of the
-    /// group.
+    /// only the first part of them, but at least one entry. `precondition` can reject the read, depending on the state
+    /// of the group.
     pub fn read(
         &self,
         (start, end): (u64, u64),
@@ -253,7 +255,7 @@ impl Shared {
 ///
 /// If the disk is full, the group has failed, and the batch counts as done. If the log is
 /// unusable, it does not. Frames of an earlier batch may have been lost by a failed sync, so the threads that wait for
-/// them must take their turn and find the error.
+/// them must become the committer and find the error.
 fn write_batch(writer: &mut RaftLogWriter, turn: &mut RoleGuard<'_>) -> Result<u64> {
     let batch = writer.batch();
     let written = writer.write_batch();

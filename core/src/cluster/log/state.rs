@@ -1,5 +1,5 @@
 //! The state of one group, as stored in the log: votes and purges, the positions of its entries, and the newest
-//! entries. [`GroupState::replay`] rebuilds the state from the frames in the log. While the log is written, the same
+//! entries. [`RaftLogState::replay`] rebuilds the state from the frames in the log. While the log is written, the same
 //! operations update it. The rules for valid operations are checked here. This module does no I/O.
 
 use std::cmp::Ordering;
@@ -12,7 +12,7 @@ use crate::error::{Code, Error, Result};
 use crate::log::{Frame, FrameKind, FramePlace};
 
 /// State of one group.
-/// The mutex `Group::state` guards it, and is locked after the writer.
+/// The mutex `RaftLogGroup::state` guards it, and is locked after the writer.
 #[derive(Debug)]
 pub(in crate::cluster) struct GroupState {
     /// The vote, and the last committed and purged entries. They may not be synced yet.
@@ -80,8 +80,8 @@ impl GroupState {
         Ok((!past).then_some(first_void.max(self.index.first_index())))
     }
 
-    /// Fails if `vote` contradicts an earlier one. In each term, a node votes for one node. It may then accept the leader
-    /// that the others have elected, but no second one.
+    /// Fails if `vote` contradicts an earlier one. In each term, a node votes for one node. It may then accept the
+    /// leader that the others have elected, but no second one.
     pub fn check_vote(&self, vote: &Vote) -> Result<()> {
         match self.hard.vote {
             // Two candidates or two leaders of one term cannot be compared.
@@ -150,8 +150,8 @@ impl GroupState {
         Ok(None)
     }
 
-    /// Called after all frames were applied. Describes missing entries, if the first entry does not directly follow the
-    /// last purged one.
+    /// Called after all frames were applied. Describes missing entries, if the first entry does not directly follow
+    /// the last purged one.
     pub fn missing(&self) -> Option<String> {
         let purged = self.hard.purged?;
         let first_due = purged.index.checked_add(1);
@@ -175,8 +175,8 @@ pub(in crate::cluster) struct Plan {
 }
 
 impl GroupState {
-    /// Plans a read of the existing entries from `start` to before `end`. If they have more than `bytes_max` bytes, the
-    /// plan contains only the first part of them, but at least one entry.
+    /// Plans a read of the existing entries from `start` to before `end`. If they have more than `bytes_max` bytes,
+    /// the plan contains only the first part of them, but at least one entry.
     pub fn plan(&self, (start, end): (u64, u64), bytes_max: usize) -> Plan {
         let mut plan = Plan::default();
         if self.index.is_empty() {

@@ -1,9 +1,10 @@
 //! Writing the log of a group, for openraft. The effect of a call is durable when the call returns, with two
-//! exceptions: `save_committed`, whose frame is written with the next one, and `append` after [`LogStore::sync_on`].
-//! Completions are reported in order. After an error every call fails, and the node must stop.
+//! exceptions: `save_committed`, whose frame is written with the next one, and `append` after
+//! [`LogStore::with_sync_scheduler`]. Completions are reported in order. After an error every call fails, and the node
+//! must stop.
 //!
-//! All calls do their I/O on the caller's thread, except for syncs after [`LogStore::sync_on`]. So Raft must run on
-//! threads that may block.
+//! All calls do their I/O on the caller's thread, except for syncs after [`LogStore::with_sync_scheduler`]. So Raft
+//! must run on threads that may block.
 
 use std::io;
 use std::sync::Arc;
@@ -32,7 +33,7 @@ impl LogStore {
         LogStore { shared, flushes: None }
     }
 
-    /// Lets `syncing` sync all entries that are appended from now on. They can be read before they are durable.
+    /// Lets `scheduler` sync all entries that are appended from now on. They can be read before they are durable.
     pub fn sync_on(mut self, syncing: Syncing) -> Self {
         self.flushes = Some(Flushes::new(syncing));
         self

@@ -1,5 +1,5 @@
-//! The newest entries in memory. They are needed soon, because they are sent to followers and applied. Older entries are
-//! read from disk.
+//! The newest entries in memory. They are needed soon, because they are sent to followers and applied. Older entries
+//! are read from disk.
 
 use std::collections::VecDeque;
 
@@ -9,8 +9,8 @@ use crate::cluster::types::{Entry, Payload};
 
 /// Estimated memory of an entry in addition to its content.
 const ENTRY_BYTES: usize = 160;
-/// Above this size, only the last [`LARGE_ENTRIES_MAX`] entries stay. Followers rarely need older ones, and their memory can be
-/// reused while it is still in the caches of the processor.
+/// Above this size, only the last [`LARGE_ENTRIES_MAX`] entries stay. Followers rarely need older ones, and their
+/// memory can be reused while it is still in the caches of the processor.
 const USUAL_BYTES_MAX: usize = 2 << 20;
 const LARGE_ENTRIES_MAX: usize = 16;
 

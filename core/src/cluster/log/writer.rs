@@ -1,5 +1,5 @@
-//! The writer of a Raft log. Frames are collected in the log's buffer, and one write takes all of them. Their positions are
-//! known only after the write, and are then added to the state of the group.
+//! The writer of a Raft log. Frames are collected in the log's buffer, and one write takes all of them. Their
+//! positions are known only after the write, and are then added to the state of the group.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::limits::RAFT_WRITE_BYTES_MAX;
 use crate::log::{FrameKind, FrameMeta, FramePlace, LogWriter, Position};
 
 /// The writer, and the frames that are not written yet.
-/// The mutex `Shared::writer` guards it.
+/// The mutex `RaftLogInner::writer` guards it.
 #[derive(Debug)]
 pub(in crate::cluster) struct RaftLogWriter {
     /// `None` if the log is closed.
@@ -81,15 +81,15 @@ impl RaftLogWriter {
         self.push(FrameKind::Entry, entry.log_id, &payload, FrameContent::Entry(entry))
     }
 
-    /// Adds a truncation that removes the entries from `first_void` on.
+    /// Adds a truncation that removes the entries from `truncate_from` on.
     pub fn push_truncation(&mut self, first_void: u64) -> Result<()> {
         let payload = first_void.to_le_bytes();
         let id = LogId::new_term_index(0, first_void);
         self.push(FrameKind::Truncate, id, &payload, FrameContent::Truncation(first_void))
     }
 
-    /// Adds a state, which becomes the group's state. `oldest` is the first segment that is still needed. If it is
-    /// `None`, the oldest existing segment is used.
+    /// Adds a state, which becomes the group's state. `oldest_segment` is the first segment that is still needed. If
+    /// it is `None`, the oldest existing segment is used.
     pub fn push_state(&mut self, hard: HardState, oldest: Option<u64>) -> Result<()> {
         let oldest = if let Some(oldest) = oldest { oldest } else { self.log()?.segments()[0].0 };
         let id = LogId::new_term_index(0, 0);

@@ -1,7 +1,8 @@
-//! Writes to a stopped replica that is about to become the only voter of its group (`recovering.rs`).
+//! Writes to a stopped replica that is about to become the only voter of its group (`quorum_loss.rs`).
 //!
-//! Everything in the log of an only voter is committed. So its entries are applied, and new ones are added, without Raft. No client
-//! and no other node sees the replica meanwhile, and it signs nothing, because its opening is never finished.
+//! Everything in the log of an only voter is committed. So its entries are applied, and new ones are added, without
+//! Raft. No client and no other node sees the replica meanwhile, and it signs nothing, because its opening is never
+//! finished.
 
 use std::path::Path;
 use std::sync::{Arc, Weak};
@@ -24,7 +25,7 @@ pub(super) struct OfflineReplica {
     writer: Arc<SoleVoter>,
 }
 
-/// Agrees to each entry that the shard proposes.
+/// Stands in for Raft: commits each entry that the shard proposes at once.
 struct SoleVoter {
     shard: Weak<Shard>,
     log: RaftLog,
@@ -45,8 +46,8 @@ impl OfflineReplica {
         })
     }
 
-    /// Opens the replica in `dir`, and runs `read` on it. This adds no entry, but applies also those that were never committed. So the
-    /// replica must not take part in its old group afterwards.
+    /// Opens the replica in `dir`, and runs `read` on it. This adds no entry, but applies also those that were never
+    /// committed. So the replica must not take part in its old group afterwards.
     pub fn read<T>(
         dir: &Path,
         options: &Options,

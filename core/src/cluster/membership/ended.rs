@@ -1,6 +1,6 @@
-//! The file `ended` in the folder of a node that must not run any more. The other members report this to the node, which
-//! stores it, because later starts may not reach any member. Then the node would offer its old data, or form a second
-//! cluster with other old nodes.
+//! The file `ended` in the folder of a node that must not run any more. The other members report this to the node,
+//! which stores it, because later starts may not reach any member. Then the node would offer its old data, or form a
+//! second cluster with other old nodes.
 
 use std::path::{Path, PathBuf};
 

@@ -26,7 +26,7 @@ use crate::shard::replica::member::{self, Identity, LogPosition, Members};
 use crate::sorting::ColdSort;
 
 const COPIED_AT_ONCE: usize = 1 << 20;
-/// The newest log entries use up to this part of the memory budget.
+/// The cache of the newest log entries uses at most the memory budget divided by this number.
 const CACHE_PART: usize = 16;
 
 /// Returns the folder of the Raft log. `dir` is the folder of the database.
@@ -82,8 +82,8 @@ pub fn is_continued(options: &Options, dir: &Path) -> Result<bool> {
     Ok(Ended::load(&*options.host.vfs, dir)? == Some(Ended::Continued))
 }
 
-/// Records in the database in `dir` that all nodes of the new cluster `group` have the level of this program. Without this step
-/// before the database is copied for them, the cluster finds it out when all of them run.
+/// Records in the database in `dir` that all nodes of the new cluster `cluster_id` have the feature level of this
+/// program. Without this step before the database is copied for them, the cluster finds it out when all of them run.
 pub fn prepare(dir: &Path, options: &Options, group: [u8; 16]) -> Result<()> {
     let database = Database::open(dir, options)?;
     Levels::record_first(&database.shard, group)?;

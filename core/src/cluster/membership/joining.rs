@@ -1,5 +1,5 @@
 //! Adds new nodes to a cluster. The leader assigns the numbers, which are never reused. Each assigned number is a
-//! record in the system collection (`records.rs`).
+//! record in the system collection (`node_records.rs`).
 //!
 //! A new node is a learner until it has caught up. If its process ends for good before that, the learner stays a
 //! member, and the leader keeps log entries for it. So a node that joins from the same folder, or with the same
@@ -36,7 +36,7 @@ pub(crate) const VOTERS_MAX: usize = 5;
 pub struct NewNode {
     /// The addresses of the node.
     pub member: Member,
-    /// Its part in group 0.
+    /// Its role in group 0.
     pub role: Role,
     /// Random id of the node's folder. `None` if the node did not join, because the cluster began with it.
     pub folder: Option<String>,
@@ -95,9 +95,9 @@ pub async fn join(
     Ok(wire::JoinResponse { target, leader_peer_address: String::new() })
 }
 
-/// Returns the learners that `new` replaces: those with the same folder or address. Fails if one of them is running, or
-/// if a voter has the address. The removal of a voter can cost the cluster its majority, so only an operator does that.
-/// Also fails if another member has the client address of `new`.
+/// Returns the learners that `new_node` replaces: those with the same folder or address. Fails if one of them is
+/// running, or if a voter has the address. The removal of a voter can cost the cluster its majority, so only an
+/// operator does that. Also fails if another member has the client address of `new_node`.
 async fn replaced_by(
     new: &NewNode,
     node: &Node<TypeConfig>,
@@ -136,8 +136,8 @@ async fn replaced_by(
     Ok(learners)
 }
 
-/// Fails if one of `members` has the client address of `new`, unless it is replaced. The other nodes forward requests to
-/// this address when the new node leads, so each node needs its own.
+/// Fails if one of `members` has the client address of `new_node`, unless it is replaced. The other nodes forward
+/// requests to this address when the new node leads, so each node needs its own.
 fn check_client_address<'a>(
     new: &Member,
     mut members: impl Iterator<Item = (&'a NodeId, &'a Member)>,
@@ -160,8 +160,8 @@ fn check_client_address<'a>(
     }
 }
 
-/// Fails if one of `learners` is running. Such a node answers a heartbeat while this function waits. Earlier answers do
-/// not count: a new leader has none, and the process of the node may have ended since.
+/// Fails if one of `learners` is running. Such a node answers a heartbeat while this function waits. Earlier responses
+/// do not count: a new leader has none, and the process of the node may have ended since.
 async fn check_ended(node: &Node<TypeConfig>, learners: &BTreeSet<NodeId>) -> Result<()> {
     let begun = TypeConfig::now();
     loop {
@@ -183,7 +183,8 @@ async fn check_ended(node: &Node<TypeConfig>, learners: &BTreeSet<NodeId>) -> Re
     }
 }
 
-/// Assigns the next node number and records it, so that it is never assigned again. `known` are the present members.
+/// Assigns the next node number and records it, so that it is never assigned again. `current_members` are the present
+/// members.
 pub fn assign_number(
     database: &Database,
     known: &BTreeSet<NodeId>,
@@ -200,8 +201,8 @@ pub fn assign_number(
     Ok(number)
 }
 
-/// Records the number of a member that is about to be removed, so that it is never assigned again. The first nodes of a
-/// cluster have no record yet, because they did not join.
+/// Records the number of a member that is about to be removed, so that it is never assigned again. The first nodes of
+/// a cluster have no record yet, because they did not join.
 pub(in crate::cluster) fn keep_number(
     database: &Database,
     number: NodeId,

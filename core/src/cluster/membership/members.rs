@@ -1,5 +1,5 @@
 //! Membership of a cluster: promotion to voter, removal, and status. The leader makes all changes, one at a time.
-//! `joining.rs` adds nodes.
+//! `add_node.rs` adds nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,13 +27,14 @@ use crate::sorting::ColdSort;
 const CAUGHT_UP_ENTRIES: u64 = 100;
 /// A node that is further behind is reported.
 const BEHIND_ENTRIES: u64 = 10_000;
-/// A node without an answer for this long is reported.
+/// A node without a response for this long is reported.
 pub(in crate::cluster) const SILENT: Duration = Duration::from_secs(3);
+/// The interval at which the leader checks the progress of other nodes.
 pub(in crate::cluster) const LOOK: Duration = Duration::from_millis(500);
-/// How long a removal waits until enough nodes have answered. A new leader has not received any answer yet.
+/// How long a removal waits until enough nodes have answered. A new leader has not received any response yet.
 const HEARD_WITHIN: Duration = Duration::from_secs(1);
-/// What operators can do if the cluster cannot write, because half of the voters or more do not answer. A recovery of a
-/// cluster whose nodes still run would create a second one, so it is the last step.
+/// What operators can do if the cluster cannot write, because half of the voters or more do not answer. A recovery of
+/// a cluster whose nodes still run would create a second one, so it is the last step.
 pub const WITHOUT_MAJORITY: &str = "check the network between the nodes, and start stopped nodes with `blockdb --db FOLDER serve`, \
                                     until more than half of the voters respond. Only if the machines of half of the voters or more are \
                                     lost for good, continue with `blockdb cluster recover`";
@@ -60,8 +61,8 @@ pub fn own(database: &Database) -> Result<(Identity, Member)> {
     Ok((member.identity, own))
 }
 
-/// Returns the identity of this node, and the addresses of the nodes from which it can copy the data. The leader that has
-/// deleted `missing` is the first one, because others may lack these entries too.
+/// Returns the identity of this node, and the addresses of the nodes from which it can copy the data. The leader that
+/// has deleted `missing` is the first one, because others may lack these entries too.
 pub fn sources(
     database: &Database,
     missing: Option<&MissingEntries>,
@@ -72,8 +73,8 @@ pub fn sources(
     others_than(&member, database.shard.env.group, first)
 }
 
-/// Returns the identity of `member` in the group with the number `group`, and the addresses at which the other nodes accept
-/// connections from nodes. The node `first` is the first one, and the voters follow.
+/// Returns the identity of `member` in the group with the number `group`, and the addresses at which the other nodes
+/// accept connections from nodes. The node `preferred` is the first one, and the voters follow.
 pub(in crate::cluster) fn others_than(
     member: &member::Member,
     group: u32,
@@ -95,7 +96,7 @@ pub fn failure(node: &Node<TypeConfig>) -> Option<Error> {
     Some(Error::new(Code::StorageFailed, stopped.to_string()))
 }
 
-/// Returns all nodes except `own`.
+/// Returns all nodes except `local_id`.
 pub fn others_of(node: &Node<TypeConfig>, own: NodeId) -> BTreeMap<NodeId, Member> {
     let metrics = metrics(node);
     let nodes = metrics.membership_config.nodes().filter(|(number, _)| **number != own);
@@ -154,8 +155,8 @@ pub async fn promote(node: Node<TypeConfig>, database: Arc<Database>) {
         };
         let last = metrics.last_log_index.unwrap_or(0);
         let membership = &metrics.membership_config;
-        // A leader of an earlier version changes the voters in two steps. If it is lost between them, every decision needs a
-        // majority of the old and of the new voters, until the next leader makes the second step.
+        // A leader of an earlier version changes the voters in two steps. If it is lost between them, every decision
+        // needs a majority of the old and of the new voters, until the next leader makes the second step.
         if membership.get_joint_config().len() > 1 {
             let found = *membership.log_id();
             if found == incomplete {
@@ -193,8 +194,8 @@ pub async fn promote(node: Node<TypeConfig>, database: Arc<Database>) {
     }
 }
 
-/// Returns the addresses of the node `number` if it can be removed. Fails if the remaining nodes that respond would not
-/// have a majority.
+/// Returns the addresses of the node `node_id` if it can be removed. Fails if the remaining nodes that respond would
+/// not have a majority.
 pub async fn check_removal(node: &Node<TypeConfig>, number: NodeId) -> Result<Member> {
     let deadline = TypeConfig::now() + HEARD_WITHIN;
     loop {
@@ -207,7 +208,7 @@ pub async fn check_removal(node: &Node<TypeConfig>, number: NodeId) -> Result<Me
     }
 }
 
-/// [`check_removal`] with the answers that the leader has received so far.
+/// [`check_removal`] with the responses that the leader has received so far.
 fn removable(metrics: &Metrics, number: NodeId) -> Result<Member> {
     let membership = &metrics.membership_config;
     let Some(member) = membership.get_node(&number).cloned() else {
@@ -219,7 +220,7 @@ fn removable(metrics: &Metrics, number: NodeId) -> Result<Member> {
     }
     let left: Vec<NodeId> = membership.voter_ids().filter(|voter| *voter != number).collect();
     let answering = left.iter().filter(|voter| is_heard(metrics, **voter)).count();
-    // The only voter is refused when it has to hand over the lead.
+    // The only voter is refused when it has to hand over the leadership.
     if !left.is_empty() && answering <= left.len() / 2 {
         return Err(Error::new(
             Code::Unavailable,
@@ -253,7 +254,7 @@ pub async fn remove(
     Ok(())
 }
 
-/// Transfers the lead to `number`, or to any other voter if `number` is 0. Returns when that node leads.
+/// Transfers the leadership to `node_id`, or to any other voter if `node_id` is 0. Returns when that node leads.
 pub async fn transfer(node: &Node<TypeConfig>, number: NodeId) -> Result<()> {
     let before = metrics(node);
     if number == before.id {
@@ -290,7 +291,7 @@ pub async fn transfer(node: &Node<TypeConfig>, number: NodeId) -> Result<()> {
     Err(group_error(format!("node {to} did not take the lead within 5 seconds")))
 }
 
-/// Transfers the lead to the voter `number` if it has caught up.
+/// Transfers the leadership to the voter `node_id` if it has caught up.
 pub async fn yield_lead(node: &Node<TypeConfig>, number: NodeId) -> Result<()> {
     let metrics = metrics(node);
     let last = metrics.last_log_index.unwrap_or(0);
@@ -302,8 +303,8 @@ pub async fn yield_lead(node: &Node<TypeConfig>, number: NodeId) -> Result<()> {
     }
 }
 
-/// Prepares `node` for maintenance. It transfers the lead to another node, and does not become a candidate until it
-/// restarts.
+/// Prepares `node` for maintenance. It transfers the leadership to another node, and does not become a candidate until
+/// it restarts.
 pub async fn drain(node: &Node<TypeConfig>) -> Result<()> {
     let config = node.runtime_config();
     config.elect(false);
@@ -313,7 +314,7 @@ pub async fn drain(node: &Node<TypeConfig>) -> Result<()> {
     }
     let moved = transfer(node, 0).await;
     if moved.is_err() {
-        // No other node took the lead, so the cluster still needs this one.
+        // No other node took the leadership, so the cluster still needs this one.
         config.elect(true);
     }
     moved
@@ -325,7 +326,7 @@ pub(in crate::cluster) fn silent_ms(metrics: &Metrics, number: NodeId) -> Option
     Some((TypeConfig::now() - **last).as_millis() as u64)
 }
 
-/// Whether the node `number` has answered this one recently. Only a leader knows this.
+/// Whether the node `node_id` has answered this one recently. Only a leader knows this.
 pub fn answers(node: &Node<TypeConfig>, number: NodeId) -> bool {
     is_heard(&metrics(node), number)
 }
@@ -344,7 +345,8 @@ fn has_majority(metrics: &Metrics) -> bool {
     })
 }
 
-/// Returns the status of the cluster as this node knows it. The first answer of the learners in `joining` is not due yet.
+/// Returns the status of the cluster as this node knows it. The first response of the learners in `joining` is not due
+/// yet.
 pub fn status(
     node: &Node<TypeConfig>,
     own: Identity,

@@ -1,5 +1,5 @@
-//! The life of a node in a cluster: it founds or joins one, becomes a voter, stops, returns, is removed, or continues
-//! alone.
+//! The life cycle of a node: it bootstraps or joins a cluster, becomes a voter, shuts down, rejoins, or is removed.
+//! After the loss of a majority, an operator can force it to continue alone.
 
 mod alone;
 pub mod ended;

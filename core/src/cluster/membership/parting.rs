@@ -1,5 +1,6 @@
-//! The last entries of a node that stops. A majority commits an entry, so the other followers can still lack it, and all
-//! followers learn of the commit only with the next request. A leader that stops at once would leave them behind.
+//! Replicates and applies the last entries before a node shuts down. A majority commits an entry, so the other
+//! followers can still lack it, and all followers learn of the commit only with the next request. A leader that stops
+//! at once would leave them behind.
 //!
 //! Both functions can wait without end, so the caller sets a time limit.
 
@@ -14,8 +15,8 @@ use crate::error::Result;
 
 const LOOK: Duration = Duration::from_millis(2);
 
-/// Waits until all nodes that answer have the committed entries of this leader, and know that they are committed. Returns
-/// at once if this node does not lead.
+/// Waits until all nodes that answer have the committed entries of this leader, and know that they are committed.
+/// Returns at once if this node does not lead.
 pub async fn announce_committed(node: &Node<TypeConfig>) -> Result<()> {
     let before = metrics(node);
     let nodes = before.membership_config.nodes().map(|(number, _)| *number);

@@ -1,7 +1,7 @@
 //! What a cluster records about each of its nodes: the records `node/<number>` in the system collection of group 0.
 //!
-//! A record stays when its node is removed, so that the number is never assigned again. The first nodes of a cluster did not
-//! join, and have no record until there is something to say about them.
+//! A record stays when its node is removed, so that the number is never assigned again. The first nodes of a cluster
+//! did not join, and have no record until their role or absence changes, or they are removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ use crate::shard::read::KeyRange;
 
 const PREFIX: &str = "node/";
 
-/// The part that a node takes in group 0.
+/// The role of a node in group 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Role {
     /// It gets a vote when it has caught up.
@@ -79,7 +79,7 @@ impl Absence {
 /// The record of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeRecord {
-    /// Its part in group 0.
+    /// Its role in group 0.
     pub role: Role,
     /// Random id of its folder. `None` if the node did not join, because the cluster began with it.
     pub folder: Option<String>,
@@ -98,7 +98,7 @@ impl NodeRecord {
         self.role != Role::Learner && !self.is_gone()
     }
 
-    /// Logs this record for the node `number`, which has the addresses `member`.
+    /// Logs this record for the node `node_id`, which has the addresses `member`.
     pub(super) fn log(&self, act: &Act<'_>, number: NodeId, member: &Member) -> Result<()> {
         let fields = [
             ("role", Some(self.role.as_str())),
@@ -135,8 +135,9 @@ pub(super) fn stored(database: &Database) -> Result<BTreeMap<NodeId, NodeRecord>
     Ok(all)
 }
 
-/// Returns the record of each of the `members` of group 0. A node without one has founded the cluster. So has a voter with the
-/// record of another role: the record then belongs to the cluster from whose backup this one was restored.
+/// Returns the record of each of the `members` of group 0. A node without one has bootstrapped the cluster. So has a
+/// voter with the record of another role: the record then belongs to the cluster from whose backup this one was
+/// restored.
 pub(in crate::cluster) fn of_members(
     members: &Membership,
     database: &Database,

@@ -1,17 +1,17 @@
 //! Lets one node continue alone after more than half of the voters are permanently lost.
 //!
-//! Normally only a majority can change the members. So this module writes the change directly to the log of the stopped
-//! node (`alone.rs`): an entry that names this node as the only voter. After its next start the node elects itself.
-//! Writes that only the lost nodes had stored are lost, so all logs get new origins (`shard/replica/renewal.rs`). The
-//! cluster gets a new id, so that lost nodes that return are rejected.
+//! Normally only a majority can change the members. So this module writes the change directly to the log of the
+//! stopped node (`offline_replica.rs`): an entry that names this node as the only voter. After its next start the node
+//! elects itself. Writes that only the lost nodes had stored are lost, so all logs get new origins
+//! (`shard/replica/renewal.rs`). The cluster gets a new id, so that lost nodes that return are rejected.
 //!
-//! This concerns group 0. The best replica of a further group can be on any remaining node. So these nodes rejoin with their
-//! replicas, and the groups wait until an operator recovers them (`groups/recovery`).
+//! This concerns group 0. The best replica of a further group can be on any remaining node. So these nodes rejoin with
+//! their replicas, and the groups wait until an operator recovers them (`groups/recovery`).
 //!
-//! The new id also shows which cluster it continues. So old nodes that start again with their old folders see that their
-//! database has a newer cluster, and stop (`peer/recalling.rs`). An id has 4 random bytes that stay the same, the number
-//! of the recovery (u16, big-endian, from a random start), and 10 new random bytes. The nodes recognise each other by the
-//! id, so a node that only knows the earlier one must not be able to guess it.
+//! The new id also shows which cluster it continues. So old nodes that start again with their old folders see that
+//! their database has a newer cluster, and stop (`peer/rejoin_request.rs`). An id has 4 random bytes that stay the
+//! same, the number of the recovery (u16, big-endian, from a random start), and 10 new random bytes. The nodes
+//! recognise each other by the id, so a node that only knows the earlier one must not be able to guess it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -35,8 +35,8 @@ use crate::shard::placement::directory::{Directory, suspend_groups};
 use crate::shard::replica::member::{self, Identity};
 use crate::shard::replica::renewal::renew_logs;
 
-/// End of a stopped node's log. Among several nodes, the greatest value belongs to the node with the most complete log:
-/// it has the highest term, and among equal terms the highest entry.
+/// End of a stopped node's log. Among several nodes, the greatest value belongs to the node with the most complete
+/// log: it has the highest term, and among equal terms the highest entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Newest {
     /// Term of the last entry.
@@ -75,8 +75,8 @@ pub fn newest(dir: &Path, options: &Options) -> Result<Newest> {
     Ok(newest_of(&restart, last))
 }
 
-/// Returns the ends of the logs of all further groups on the stopped node in `dir`. A group has none if the node has no complete replica
-/// of it.
+/// Returns the ends of the logs of all further groups on the stopped node in `dir`. A group has none if the node has
+/// no complete replica of it.
 pub fn newest_of_groups(dir: &Path, options: &Options) -> Result<BTreeMap<u32, Option<Newest>>> {
     let _lock = recovery::take_lock(&*options.host.vfs, dir, false)?;
     let end_of = |group: u32| {
@@ -95,8 +95,8 @@ pub fn newest_of_groups(dir: &Path, options: &Options) -> Result<BTreeMap<u32, O
     load(dir, options)?.1.groups.iter().copied().map(end_of).collect()
 }
 
-/// Makes the stopped node in `dir` the only voter of group 0, in a new cluster. `erasures` is a file of erasures, whose records it
-/// erases again.
+/// Makes the stopped node in `dir` the only voter of group 0, in a new cluster. `erasures` is a file of erasures,
+/// whose records it erases again.
 pub fn continue_alone(
     dir: &Path,
     options: &Options,
@@ -146,7 +146,8 @@ fn renew(
     Ok(applied)
 }
 
-/// Gives the stopped node in `dir` the id of a new cluster, so that the old nodes refuse its new entries. Returns the old members.
+/// Gives the stopped node in `dir` the id of a new cluster, so that the old nodes refuse its new entries. Returns the
+/// old members.
 fn begin_cluster(dir: &Path, options: &Options) -> Result<Membership> {
     let vfs = &*options.host.vfs;
     let _lock = recovery::take_lock(vfs, dir, false)?;
@@ -161,8 +162,8 @@ fn begin_cluster(dir: &Path, options: &Options) -> Result<Membership> {
     Ok(members)
 }
 
-/// Prepares the folder of a stopped node for joining the cluster that continues its own. It gives up its replica of group 0, and keeps
-/// those of further groups.
+/// Prepares the folder of a stopped node for joining the cluster that continues its own. It gives up its replica of
+/// group 0, and keeps those of further groups.
 pub fn prepare_to_rejoin(dir: &Path, options: &Options) -> Result<()> {
     let vfs = &*options.host.vfs;
     let _lock = recovery::take_lock(vfs, dir, false)?;
@@ -182,7 +183,8 @@ pub fn read_replica<T>(
     OfflineReplica::read(dir, options, |alone| Ok(read(&alone.database)))
 }
 
-/// Returns the end of the log of the stopped replica in `dir`, even if it has left its group. `None` if it has no complete data.
+/// Returns the end of the log of the stopped replica in `dir`, even if it has left its group. `None` if it has no
+/// complete data.
 pub fn newest_of_replica(dir: &Path, options: &Options) -> Result<Option<Newest>> {
     let vfs = &*options.host.vfs;
     let load = || RestartPoint::load(vfs, dir, recovery::SHARD);
@@ -197,8 +199,9 @@ pub fn newest_of_replica(dir: &Path, options: &Options) -> Result<Option<Newest>
     Ok(Some(newest_of(&restart, last)))
 }
 
-/// Makes the stopped replica of a further group in `dir` its only voter, with the identity `successor` and the addresses `own`. Its logs
-/// get the number `incarnation`. `erasures` is a file of erasures, whose records it erases again.
+/// Makes the stopped replica of a further group in `dir` its only voter, with the identity `successor` and the
+/// addresses `addresses`. Its logs get the number `generation`. `erasures` is a file of erasures, whose records it
+/// erases again.
 pub fn succeed(
     dir: &Path,
     options: &Options,
@@ -262,8 +265,8 @@ fn load(dir: &Path, options: &Options) -> Result<(CollectionId, RestartPoint)> {
     }
 }
 
-/// Returns the error for a folder whose copy was interrupted. `before` is the node whose data was to be replaced, if the
-/// folder was not that of a new node.
+/// Returns the error for a folder whose copy was interrupted. `old_node` is the node whose data was to be replaced, if
+/// the folder was not that of a new node.
 fn incomplete(dir: &Path, before: Option<&member::Member>) -> Result<Error> {
     let mut others = Vec::new();
     if let Some(before) = before {

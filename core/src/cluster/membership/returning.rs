@@ -1,36 +1,39 @@
-//! The probation of a node that has just started.
+//! Lets a node that has just started rejoin its group safely, even if its folder is an older copy.
 //!
-//! Raft relies on the promises of each voter: its votes, and the entries that it has acknowledged. The node stores both
-//! in its folder. If this folder was replaced by an older copy, for example from a snapshot of the disk, the node breaks
-//! promises that it does not know. It could vote twice in a term, or elect a leader that lacks acknowledged writes.
+//! Raft relies on the promises of each voter: its votes, and the entries that it has acknowledged. The node stores
+//! both in its folder. If this folder was replaced by an older copy, for example from a snapshot of the disk, the node
+//! breaks promises that it does not know. It could vote twice in a term, or elect a leader that lacks acknowledged
+//! writes.
 //!
-//! The folder cannot show this, but the other members can. So a node that starts asks them first. Before enough of them
-//! have answered, it stores no entries of a leader, and takes part in no election. The answers have these effects:
+//! The folder cannot show this, but the other members can. So a node that starts asks them first. Before enough of
+//! them have answered, it stores no entries of a leader, and takes part in no election. The responses have these
+//! effects:
 //! - **Votes.** A candidate stores its vote before it asks others for theirs. So the newest vote of all members is at
 //!   least as new as each vote that this node has given. The node adopts it, and cannot vote again in an earlier term.
-//! - **Entries acknowledged to the present leader.** The leader knows the last one. If the node lacks it, the folder is
-//!   an older copy. Raft cannot repair this, because the leader never sends an acknowledged entry again. So the node
-//!   copies all data.
-//! - **Entries acknowledged to earlier leaders.** At least one other voter has each acknowledged write. So the node only
-//!   votes for candidates whose log is as long as the longest one of all members, and becomes a candidate only if its own
-//!   log is. When it has caught up, the rules of Raft ensure this, and the probation ends.
+//! - **Entries acknowledged to the present leader.** The leader knows the last one. If the node lacks it, the folder
+//!   is an older copy. Raft cannot repair this, because the leader never sends an acknowledged entry again. So the
+//!   node copies all data.
+//! - **Entries acknowledged to earlier leaders.** At least one other voter has each acknowledged write. So the node
+//!   only votes for candidates whose log is as long as the longest one of all members, and becomes a candidate only if
+//!   its own log is. When it has caught up, the rules of Raft ensure this, and the rejoin is complete.
 //!
-//! Enough members have answered if all other voters have. The answer of the leader is enough, too, when the others were
-//! asked once, because it has all acknowledged writes. If nodes are missing and none leads, the node waits for
-//! [`ANSWERS_WITHIN`] and then needs a majority. Otherwise a cluster could not start without a lost node. For the same
-//! reason, a member with a longer log counts only for a limited time ([`LEADER_WITHIN`]), and later only with its
-//! committed entries. So an older copy is harmless as long as it is the only fault. Three nodes tolerate one fault.
+//! Enough members have answered if all other voters have. The response of the leader is enough, too, when the others
+//! were asked once, because it has all acknowledged writes. If nodes are missing and none leads, the node waits for
+//! [`ALL_VOTERS_TIMEOUT`] and then needs a majority. Otherwise a cluster could not start without a lost node. For the
+//! same reason, a member with a longer log counts only for a limited time ([`LONGEST_LOG_TIMEOUT`]), and later only
+//! with its committed entries. So an older copy is harmless as long as it is the only fault. Three nodes tolerate one
+//! fault.
 //!
-//! An older copy can be from the time when the node was the only voter. Then it knows no member to ask. But the leader of
-//! the others sends it messages. So the only voter of a group waits a moment for them before it elects itself
-//! ([`OTHERS_WITHIN`]), and stops as soon as another node turns out to lead the group.
+//! An older copy can be from the time when the node was the only voter. Then it knows no member to ask. But the leader
+//! of the others sends it messages. So the only voter of a group waits a moment for them before it elects itself
+//! ([`SOLE_VOTER_DELAY`]), and stops as soon as another node turns out to lead the group.
 //!
 //! The members that a node knows may all have been replaced while it was stopped. So if they do not answer for
-//! [`REPLACED_AFTER`], it accepts the entries of leaders that are not among them. These entries name the new members, which
-//! it asks then.
+//! [`KNOWN_VOTERS_TIMEOUT`], it accepts the entries of leaders that are not among them. These entries name the new
+//! members, which it asks then.
 //!
-//! A number for each start, which the others remember, would not detect a copy that was made while the node was running.
-//! It would also need a sync on every other node for each start.
+//! A number for each start, which the others remember, would not detect a copy that was made while the node was
+//! running. It would also need a sync on every other node for each start.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -51,9 +54,10 @@ use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;
 use crate::host::sync::Mutex;
 
-/// How long a node waits for the answers of all other voters, if no node leads.
+/// How long a node waits for the responses of all other voters, if no node leads.
 pub const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
-/// Time in which the other nodes can elect a leader that has the longest log. Then the node with this log counts as lost.
+/// Time in which the other nodes can elect a leader that has the longest log. Then the node with this log counts as
+/// lost.
 pub const LEADER_WITHIN: Duration = Duration::from_secs(5);
 
 /// How long a node waits for the voters that it knows, before it follows a leader that it does not know.
@@ -87,7 +91,7 @@ pub struct Known {
 }
 
 impl Known {
-    /// Returns what the member `node`, which uses `log`, knows about node `other`.
+    /// Returns what the member `node`, which uses `log`, knows about node `peer`.
     pub fn of<C: GroupTypes>(node: &Node<C>, log: &RaftLog, other: NodeId) -> Self {
         let metrics = node.metrics().borrow_watched().clone();
         let leads = metrics.state == ServerState::Leader;
@@ -126,19 +130,21 @@ enum Phase {
     Failed,
 }
 
-/// The state of the probation. The connections with other nodes check it for each message.
+/// Limits what a node may do until it has rejoined its group. The handlers of messages from other nodes check it for
+/// each message.
 #[derive(Debug)]
 pub struct Probation {
-    /// `Returning::run` advances it while the node rejoins its group. The handlers of messages read
-    /// it, and can set `Phase::Failed`.
+    /// `Rejoin::run` advances it while the node rejoins its group. The handlers of messages read
+    /// it, and can set `RejoinPhase::Failed`.
     phase: Mutex<Phase>,
     /// Whether the node was the only voter of its group when it started.
     was_alone: bool,
 }
 
 impl Probation {
-    /// Whether the message of the leader with the vote `leader` shows that the folder of this node is an older copy: the
-    /// node is the only voter that it knows, but another one leads. Then the node takes no part in its group any more.
+    /// Whether the message of the leader with the vote `leader` shows that the folder of this node is an older copy:
+    /// the node is the only voter that it knows, but another one leads. Then the node takes no part in its group any
+    /// more.
     pub(in crate::cluster) fn fails<C: GroupTypes>(
         &self,
         leader: &Vote,
@@ -187,7 +193,8 @@ impl Probation {
         matches!(*self.phase.lock(), Phase::Behind(_) | Phase::Over)
     }
 
-    /// Returns what the node `own` with this `log` can state about its votes. `None` while it may have forgotten one.
+    /// Returns what the node `local_id` with this `log` can state about its votes. `None` while it may have forgotten
+    /// one.
     pub fn support(&self, own: NodeId, log: &RaftLog) -> Option<Support> {
         let (vote, ..) = self.knows_votes().then(|| log.newest())?;
         Some(Support { node: own, term: vote?.leader_id.term })
@@ -202,7 +209,7 @@ impl Probation {
     }
 }
 
-/// A node on probation.
+/// The task that rejoins a node to its group.
 pub struct Returning<C: GroupTypes> {
     node: Node<C>,
     log: RaftLog,
@@ -212,7 +219,7 @@ pub struct Returning<C: GroupTypes> {
 }
 
 impl<C: GroupTypes> Returning<C> {
-    /// Begins the probation of a node that has just started and uses `log`. This must happen before other nodes can reach
+    /// Begins the rejoin of a node that has just started and uses `log`. This must happen before other nodes can reach
     /// it.
     pub async fn begin(node: Node<C>, log: RaftLog) -> Result<Self> {
         let voters = node
@@ -227,14 +234,14 @@ impl<C: GroupTypes> Returning<C> {
         Ok(Returning { node, log, voters, probation })
     }
 
-    /// The state of the probation.
+    /// The gate that the handlers of messages must check.
     pub fn probation(&self) -> &Arc<Probation> {
         &self.probation
     }
 
-    /// Asks the other voters with `ask`, until all of them have answered and the probation is over. `ask` returns `None` if
-    /// the node does not answer. If this node lacks entries that it has acknowledged, they are passed to `report`, again
-    /// and again, until the node stops.
+    /// Asks the other voters with `request_report`, until all of them have answered and the rejoin is complete.
+    /// `request_report` returns `None` if the node does not answer. If this node lacks entries that it has
+    /// acknowledged, they are passed to `on_lost_entries`, again and again, until the node stops.
     pub async fn run<F>(
         mut self,
         ask: impl Fn(NodeId) -> F + Send + Sync,
@@ -339,8 +346,8 @@ impl<C: GroupTypes> Returning<C> {
         (*found != self.voters).then(|| found.clone())
     }
 
-    /// Makes the node vote for the candidate with the newest vote of all members, if its own vote is from an earlier term.
-    /// The candidate does not get this vote, because nothing is sent to it.
+    /// Makes the node vote for the candidate with the newest vote of all members, if its own vote is from an earlier
+    /// term. The candidate does not get this vote, because nothing is sent to it.
     async fn adopt_vote(&self, answers: &Answers) {
         let votes = answers.known.values().filter_map(|known| known.vote);
         let Some(newest) = votes.map(|vote| vote.leader_id).max_by_key(|it| it.term) else {
@@ -351,8 +358,8 @@ impl<C: GroupTypes> Returning<C> {
         let (mut own, ..) = self.log.newest();
         while own.is_none_or(|own| own.leader_id.term < newest.term) {
             let mut request = VoteRequest::<C>::new(vote, Some(end));
-            // After a start or a message of a leader, Raft refuses to vote for some time, unless that leader transfers the lead.
-            // If the node follows another leader meanwhile, the answer names it.
+            // After a start or a message of a leader, Raft refuses to vote for some time, unless that leader transfers
+            // the leadership. If the node follows another leader meanwhile, the response names it.
             request.leadership_transfer_from = own;
             // This fails only if the node has stopped, which the caller checks.
             let Ok(answer) = self.node.vote(request).await else { return };
@@ -360,7 +367,7 @@ impl<C: GroupTypes> Returning<C> {
         }
     }
 
-    /// Lets the node take part in its group. `newest` is the entry that it needs for the end of its probation.
+    /// Lets the node take part in its group. `required` is the entry that it needs to complete the rejoin.
     fn proceed(&self, newest: Option<LogId>) {
         let (_, last, _) = self.log.newest();
         match newest.filter(|newest| last < Some(*newest)) {
@@ -373,12 +380,12 @@ impl<C: GroupTypes> Returning<C> {
     }
 }
 
-/// Returns all voters except `own`.
+/// Returns all voters except `local_id`.
 fn others_of(voters: &[BTreeSet<NodeId>], own: NodeId) -> BTreeSet<NodeId> {
     voters.iter().flatten().copied().filter(|voter| *voter != own).collect()
 }
 
-/// The answers that a node has received so far.
+/// The responses that a node has received so far.
 #[derive(Debug, Default)]
 struct Answers {
     /// The members that have answered, or did not answer in time.
@@ -389,7 +396,7 @@ struct Answers {
 }
 
 impl Answers {
-    /// Whether the node `own` can take part in its group, after it has asked the `voters` for this time.
+    /// Whether the node `local_id` can take part in its group, after it has asked the `voters` for this time.
     fn are_enough(&self, voters: &[BTreeSet<NodeId>], own: NodeId, waited: Duration) -> bool {
         let has = |voter: &NodeId| *voter == own || self.known.contains_key(voter);
         if voters.iter().flatten().all(has) {
@@ -407,8 +414,8 @@ impl Answers {
         waited >= ANSWERS_WITHIN && voters.iter().all(majority)
     }
 
-    /// Returns the entry that a candidate needs. If the nodes had enough time to elect a leader, only committed entries
-    /// count.
+    /// Returns the entry that a candidate needs. If the nodes had enough time to elect a leader, only committed
+    /// entries count.
     fn newest(&self, has_waited: bool) -> Option<LogId> {
         let of = |known: &Known| if has_waited { known.committed } else { known.last };
         self.known.values().map(of).max().flatten().max(self.promised)
@@ -423,7 +430,7 @@ mod tests {
         Known { vote: Some(Vote::new_committed(term, 2)), leads, ..Known::default() }
     }
 
-    /// Answers of these nodes to node 1. The others were asked in vain.
+    /// Responses of these nodes to node 1. The others were asked in vain.
     fn answers(known: &[(NodeId, Known)]) -> Answers {
         let known = known.iter().copied().collect();
         Answers { asked: BTreeSet::from([2, 3, 4, 5]), known, promised: None }

@@ -25,8 +25,8 @@ use crate::collection::CollectionId;
 use crate::error::{Error, Result};
 use crate::shard::replica::member::Identity;
 
-/// Time for sending and storing each MiB of entries, in addition to the time for an answer. An entry that does not arrive
-/// in time would be sent again and again, and the group could not commit anything after it.
+/// Time for sending and storing each MiB of entries, in addition to the time for a response. An entry that does not
+/// arrive in time would be sent again and again, and the group could not commit anything after it.
 const EACH_MIB: Duration = Duration::from_secs(1);
 
 /// Creates the connections to other nodes.
@@ -37,15 +37,15 @@ pub struct Peers {
     /// The current TLS certificate of this node. The server replaces it, and connections only read
     /// it.
     certificate: Arc<ArcSwapOption<NodeCertificate>>,
-    /// The connections for votes. They stay open between elections. A new connection needs several round trips, and in a slow
-    /// network, an answer over it would come too late.
+    /// The connections for votes. They stay open between elections. A new connection needs several round trips, and in
+    /// a slow network, a response over it would come too late.
     votes: Channels,
     /// Whether all other short messages use these connections too.
     is_sharing: bool,
 }
 
 impl Peers {
-    /// Creates the network for the node `own`. New connections use the newest `certificate`.
+    /// Creates the network for the node `local_identity`. New connections use the newest `certificate`.
     pub fn new(own: Identity, certificate: Arc<ArcSwapOption<NodeCertificate>>) -> Self {
         Peers { own: own.into(), certificate, votes: Channels::default(), is_sharing: false }
     }
@@ -56,8 +56,8 @@ impl Peers {
         self
     }
 
-    /// Sends everything except log entries over `channels`. If the groups of a node share them, their heartbeats share system
-    /// calls. Entries keep a connection of their own, because large ones would delay the heartbeats.
+    /// Sends everything except log entries over `channels`. If the groups of a node share them, their heartbeats share
+    /// system calls. Entries keep a connection of their own, because large ones would delay the heartbeats.
     pub fn sharing(self, channels: Channels) -> Self {
         Peers { votes: channels, is_sharing: true, ..self }
     }
@@ -97,9 +97,9 @@ pub struct Peer {
     to: Recipient,
     /// The address on which the other node listens for its peers.
     pub(super) address: String,
-    /// The current TLS certificate of this node, shared with `Peers`.
+    /// The current TLS certificate of this node, shared with `PeerNetwork`.
     pub(super) certificate: Arc<ArcSwapOption<NodeCertificate>>,
-    /// The connection for all requests that do not use `votes`.
+    /// The connection for all requests that do not use `vote_channels`.
     client: Channels,
     /// The connection for votes and leadership transfers. It stays open between elections.
     votes: Channels,
@@ -107,7 +107,7 @@ pub struct Peer {
     sending: AppendCalls,
     /// Keeps a call open for the ReadIndex requests.
     pub(super) asking: ReadIndexCalls,
-    /// The only collection that the node stores, if its last answer has named one.
+    /// The only collection that the node stores, if its last response has named one.
     only: Option<CollectionId>,
 }
 

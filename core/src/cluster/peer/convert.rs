@@ -84,7 +84,7 @@ pub fn append(
     })
 }
 
-/// Returns the request for a light node, which stores only the collection `only`.
+/// Returns the request for a light node, which stores only the collection `light_collection`.
 pub fn reduced(
     mut request: wire::AppendRequest,
     only: CollectionId,
@@ -116,8 +116,8 @@ fn read_entry(entry: &wire::Entry) -> Result<Entry> {
     Ok(Entry { log_id: read_log_id(id), payload })
 }
 
-/// Converts the answer to a request that ends with the entry `sent`. The protocol has no field for the hint of a conflict, so the
-/// leader finds the last common entry by binary search.
+/// Converts the response to a request that ends with the entry `last_sent`. The protocol has no field for the hint of
+/// a conflict, so the leader finds the last common entry by binary search.
 pub fn appended(answer: &AppendResult<TypeConfig>, sent: Option<LogId>) -> wire::AppendResponse {
     use wire::append_response::Outcome;
     let (outcome, last, higher) = match answer {
@@ -163,10 +163,10 @@ pub fn ask_vote(
     }
 }
 
-/// Reads a request to a node whose newest vote is `own`.
+/// Reads a request to a node whose newest vote is `local_vote`.
 ///
-/// Raft honours a transfer of the lead only if it comes from the leader that the node follows. The protocol does not name this
-/// leader. But a term has only one, and its successor is a candidate in the next term.
+/// Raft honours a transfer of the leadership only if it comes from the leader that the node follows. The protocol does
+/// not name this leader. But a term has only one, and its successor is a candidate in the next term.
 pub fn read_ask_vote(
     request: &wire::VoteRequest,
     own: Option<Vote>,

@@ -1,5 +1,5 @@
-//! A call that stays open, in which a node sends one request after the other. A call for each request would take several times
-//! as much processor time, because every call has headers and tasks of its own.
+//! A call that stays open, in which a node sends one request after the other. A call for each request would take
+//! several times as much processor time, because every call has headers and tasks of its own.
 
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -7,7 +7,8 @@ use tonic::{Response, Status, Streaming};
 
 use super::channels::{Certificates, Used, is_same};
 
-/// The side of the call that asks. Dropping this value ends the call.
+/// The client side of the call, with requests of type `Q` and responses of type `A`. Dropping this value ends the
+/// call.
 pub(super) struct Dialogue<Q, A> {
     /// Feeds the request stream of the call. Only one request is in flight at a time.
     requests: mpsc::Sender<Q>,
@@ -18,8 +19,8 @@ pub(super) struct Dialogue<Q, A> {
 /// The open call, if there is one.
 pub(super) type Open<Q, A> = Option<Used<Dialogue<Q, A>>>;
 
-/// Sends a request in the open call, or in a new one that `begin` opens with `certificates`. Returns the call if it can be used
-/// again. The request must have no further effect if it arrives twice.
+/// Sends a request in the open call, or in a new one that `open_call` opens with `certificates`. Returns the call if
+/// it can be used again. The request must have no further effect if it arrives twice.
 pub(super) async fn exchange<Q: Clone, A, F>(
     open: Open<Q, A>,
     certificates: Certificates,

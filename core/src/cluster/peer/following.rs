@@ -53,7 +53,7 @@ impl Follower {
                 Err(Status::failed_precondition("this node needs complete log entries"))
             }
             (Some(only), is_reduced) => {
-                // The leader sends complete entries until it has an answer. Their documents must not reach the disk.
+                // The leader sends complete entries until it has a response. Their documents must not reach the disk.
                 let request = if is_reduced {
                     request
                 } else {

@@ -1,4 +1,4 @@
-//! Asks a node what it can read (`shard/replica/level.rs`).
+//! Requests the feature level of another node (`shard/replica/level.rs`).
 
 use std::time::Duration;
 
@@ -14,13 +14,13 @@ use crate::error::{Code, Error, Result};
 use crate::shard::replica::level::Level;
 use crate::shard::replica::member::Member;
 
-/// Time limit for an answer. The node answers from memory.
+/// Time limit for a response. The node answers from memory.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// A call of `groups/` without arguments and effects, which programs know from [`Level::Archives`] on.
 const CALL_OF_ARCHIVES: &str = "IsWhole";
 
 impl Peer {
-    /// Returns the number of this node's level. `own` is the node that asks.
+    /// Returns the number of the other node's feature level. `local_member` is this node.
     pub async fn level(&self, own: &Member) -> Result<u64> {
         let answer = self.recall(own).await?;
         if answer.standing() != Standing::Member {

@@ -1,5 +1,5 @@
-//! Connections between the nodes of a cluster: gRPC on a separate port, so that client load cannot delay heartbeats. The
-//! protocol is `proto/blockdb/cluster/v1/cluster.proto`.
+//! Connections between the nodes of a cluster: gRPC on a separate port, so that client load cannot delay heartbeats.
+//! The protocol is `proto/blockdb/cluster/v1/cluster.proto`.
 
 mod channels;
 mod client;

@@ -1,4 +1,4 @@
-//! Notes that the service of a node shares with its server.
+//! The state that the peer service of a node shares with its server.
 
 use crate::cluster::types::NodeId;
 use crate::host::sync::Mutex;
@@ -47,12 +47,12 @@ impl Notes {
         sent
     }
 
-    /// Returns how often a leader has transferred the lead since the start of this node.
+    /// Returns how often a leader has transferred the leadership since the start of this node.
     pub fn transfers(&self) -> u64 {
         self.transfers.lock().count
     }
 
-    /// Notes that the leader of `term` gets the lead from its predecessor.
+    /// Records that the leader of `term` gets the leadership from its predecessor.
     pub(super) fn note_transfer(&self, term: u64) {
         let mut transfers = self.transfers.lock();
         if term > transfers.last_term {

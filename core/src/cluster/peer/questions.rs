@@ -18,8 +18,8 @@ use crate::database::leader::CommonEnd;
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 
-/// Time limit for getting the newest entry from the leader. A read waits for this response. In a slow network, the leader
-/// needs about a second to confirm its lead.
+/// Time limit for getting the newest entry from the leader. A read waits for this response. In a slow network, the
+/// leader needs about a second to confirm its leadership.
 const LATEST_WITHIN: Duration = Duration::from_secs(3);
 /// Time limit for all other requests. Some of them need a write.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
@@ -28,11 +28,11 @@ fn failed(what: impl Into<String>) -> Error {
     Error::new(Code::Unavailable, what)
 }
 
-/// The questions to a leader for its newest entry.
+/// The ReadIndex requests to a leader.
 #[derive(Default)]
 pub(super) struct ReadIndexCalls {
     open: Open<wire::LatestRequest, wire::LatestResponse>,
-    /// Whether the leader runs an earlier version, which needs a call for each question.
+    /// Whether the leader runs an earlier version, which needs a call for each request.
     is_unknown: bool,
 }
 
@@ -54,12 +54,12 @@ impl Peer {
         Some(convert::target(self.recipient()))
     }
 
-    /// Asks this node for the newest entry that it has applied. The node must be the leader.
+    /// Asks the peer for the newest entry that it has applied. The node must be the leader.
     pub async fn latest(&mut self, support: Option<Support>) -> Result<u64> {
         Ok(self.ask_latest(support, 0).await?.applied)
     }
 
-    /// Asks this node for a lease of this `length`. The node must be the leader. An earlier version grants none.
+    /// Asks the peer for a lease of this `length`. The node must be the leader. An earlier version grants none.
     pub async fn lease(&mut self, support: Support, length: Duration) -> Result<Option<Lease>> {
         let answer = self.ask_latest(Some(support), length.as_millis() as u64).await?;
         let lease = |wire::Lease { term, from, length_ms }| Lease {
@@ -80,7 +80,7 @@ impl Peer {
         if !self.asking.is_unknown {
             let mut client = self.client().map_err(|error| failed(error.to_string()))?;
             let begin = move |questions| async move { client.latest_each(questions).await };
-            // If the caller is cancelled, the call ends. So an answer never belongs to an earlier question.
+            // If the caller is cancelled, the call ends. So a response never belongs to an earlier request.
             let asked = exchange(
                 self.asking.open.take(),
                 self.certificate.load_full(),
@@ -101,7 +101,7 @@ impl Peer {
         self.ask(question, LATEST_WITHIN, async |mut client, it| client.latest(it).await).await
     }
 
-    /// Asks this node to store an event of `user` in the audit log. The node must be the leader.
+    /// Asks the peer to store an event of `user` in the audit log. The node must be the leader.
     pub async fn note(&self, event: Document, user: Option<&str>) -> Result<()> {
         let target = self.target();
         let user = user.map(str::to_owned);
@@ -110,7 +110,7 @@ impl Peer {
         noted.await.map(drop)
     }
 
-    /// Asks this node to end the blocks of all collections. The node must be the leader.
+    /// Asks the peer to end the blocks of all collections. The node must be the leader.
     pub async fn end_blocks(&self) -> Result<CommonEnd> {
         let question = wire::EndBlocksRequest { target: self.target() };
         let ended =
@@ -124,7 +124,7 @@ impl Peer {
         Ok(CommonEnd { applied, time_us, ends: ends.into_iter().map(end).collect::<Result<_>>()? })
     }
 
-    /// Asks this node to sign all logs. The node must be the leader. Returns the last entry that belongs to this.
+    /// Asks the peer to sign all logs. The node must be the leader. Returns the last entry that belongs to this.
     pub async fn sign_logs(&self) -> Result<u64> {
         let question = wire::SignLogsRequest { target: self.target() };
         let signed =
@@ -132,14 +132,14 @@ impl Peer {
         Ok(signed.await?.applied)
     }
 
-    /// Returns the collections whose ledgers on this node differ from those that end at `ends`, and the condition of this
-    /// node.
+    /// Returns the collections whose ledgers on the peer differ from those that end at `ends`, and the condition of
+    /// this node.
     pub async fn compare(&self, ends: Vec<wire::LedgerEnd>) -> Result<wire::CompareResponse> {
         let question = wire::CompareRequest { target: self.target(), ends };
         self.ask(question, ANSWER_WITHIN, async |mut client, it| client.compare(it).await).await
     }
 
-    /// Asks this node to transfer the lead to `node`. The node must be the leader.
+    /// Asks the peer to transfer the leadership to `node`. The node must be the leader.
     pub async fn want_lead(&self, node: u64) -> Result<()> {
         let question = wire::WantLeadRequest { target: self.target(), node };
         let given =

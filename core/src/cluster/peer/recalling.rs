@@ -1,5 +1,5 @@
-//! The question of a node what the other members know about it: whether it still belongs to the cluster, and what it has
-//! promised to them (`membership/returning.rs`).
+//! The RPC `Recall`, with which a node requests what another member knows about it: whether it still belongs to the
+//! cluster, and which votes and entries it must not forget (`membership/rejoin.rs`).
 
 use std::time::Duration;
 
@@ -21,11 +21,11 @@ use crate::shard::placement::directory::node_of;
 use crate::shard::replica::level::{Level, Levels};
 use crate::shard::replica::member::{Identity, Member};
 
-/// Time limit for an answer. Other nodes answer from memory.
+/// Time limit for a response. Other nodes answer from memory.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
-/// Returns the standing of the node `from` according to `own`, the applied state of another node. `members` is the index
-/// of the entry that set the members which `from` knows.
+/// Returns whether `sender` is a member according to `local`, the applied state of this node. `membership_index` is
+/// the index of the newest membership entry that the sender knows.
 fn standing_of(from: Identity, members: u64, own: &Member) -> Result<Standing> {
     if from.group != own.identity.group {
         let is_newer = continues(own.identity.group, from.group);
@@ -37,7 +37,7 @@ fn standing_of(from: Identity, members: u64, own: &Member) -> Result<Standing> {
     Ok(if is_removed { Standing::Removed } else { Standing::Member })
 }
 
-/// Answers `request` for the node `node`, which uses `log`. `own` is the applied state of its shard.
+/// Answers `request` for the node `node`, which uses `log`. `local` is the applied state of its shard.
 pub(super) fn recall(
     request: &wire::RecallRequest,
     node: &Node<TypeConfig>,
@@ -55,7 +55,7 @@ pub(super) fn recall(
     let standing = standing_of(from, members, own).map_err(|error| status(error.detail()))?;
     let mut answer = wire::RecallResponse { standing: standing.into(), ..Default::default() };
     if standing == Standing::Member {
-        // Without an answer, a node stays on probation. So it gets no entries, and does not vote.
+        // Without a response, a node cannot rejoin. So it gets no entries, and does not vote.
         levels.admit(Some(node_of(from.node)), request.level).map_err(too_early)?;
         answer.level = Level::OWN.number();
         let known = Known::of(node, log, from.node);
@@ -80,8 +80,8 @@ pub fn read_known(answer: &wire::RecallResponse) -> Result<Known> {
 }
 
 impl Peer {
-    /// Asks this node what it knows about the node `own`. A node of an earlier version does not know the question, and
-    /// answers as if the other node were a member.
+    /// Requests what the peer knows about the node `local`. A peer of an earlier version does not know the request.
+    /// The result then is that this node is a member.
     pub async fn recall(&self, own: &Member) -> Result<wire::RecallResponse> {
         let failed = |what: &str| Error::new(Code::Unavailable, what);
         let members = &own.members.position;

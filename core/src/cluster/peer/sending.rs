@@ -25,7 +25,8 @@ type Open = dialogue::Open<wire::AppendRequest, wire::AppendResponse>;
 impl AppendCalls {
     /// Sends a request and returns the response. The call over `client` uses `certificates`.
     ///
-    /// After a timeout, or if the caller is cancelled, the call ends. So a response never belongs to an earlier request.
+    /// After a timeout, or if the caller is cancelled, the call ends. So a response never belongs to an earlier
+    /// request.
     pub async fn send(
         &mut self,
         mut client: PeerClient<Channel>,

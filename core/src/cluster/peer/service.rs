@@ -44,7 +44,7 @@ pub enum Wanted {
     Fill,
 }
 
-/// The header of the answer to a node that joins, if the files of the leader are encrypted.
+/// The header of the response to a node that joins, if the files of the leader are encrypted.
 pub const ENCRYPTED: &str = "blockdb-encrypted";
 
 /// Number of pieces of a copy that are buffered for sending.
@@ -53,7 +53,7 @@ const PIECES_WAITING: usize = 4;
 /// write needs threads of the same runtime, which has 512 of them: to sync the log, and to apply a large entry.
 const ACTS_MAX: usize = 128;
 
-/// The answer of a node that takes no part in its group yet.
+/// The response of a node that takes no part in its group yet.
 pub(super) const ON_PROBATION: &str =
     "this node has just started, and asks the others whether its data is up to date";
 
@@ -82,16 +82,17 @@ pub struct PeerService {
     is_drained: Arc<AtomicBool>,
     /// The state that this service shares with the server.
     notes: Arc<Notes>,
-    /// Places for requests that block a thread.
+    /// Permits for requests that block a thread.
     acts: Arc<Semaphore>,
     /// Locked while a node is added. Otherwise, two requests of one new node could each add a member.
     joining: Mutex<()>,
 }
 
 impl PeerService {
-    /// Creates the service of `node`, which uses `log` and has just begun its `probation`. Its `rounds` confirm the lead
-    /// for reads of other nodes too. Requested actions are sent to `wanted`. If `prefers_lead` is set, the node does not
-    /// transfer the lead to a node that requests it.
+    /// Creates the service of `node`, which uses `log` and has just begun to rejoin its group. Its `read_index`
+    /// confirms the leadership for reads of other nodes too. Requests that need a restart are sent to
+    /// `restart_requests`. If `prefers_lead` is set, the node does not transfer the leadership to a node that requests
+    /// it.
     pub fn new(
         identity: Identity,
         node: Node<TypeConfig>,
@@ -128,13 +129,13 @@ impl PeerService {
         self
     }
 
-    /// Shares `notes` with the server of this node.
+    /// Shares `state` with the server of this node.
     pub fn with_notes(mut self, notes: Arc<Notes>) -> Self {
         self.notes = notes;
         self
     }
 
-    /// Runs `act` on a thread that may block.
+    /// Runs `work` on a thread that may block.
     async fn act<T: Send + 'static>(
         &self,
         act: impl FnOnce(&Arc<Database>) -> Result<T, Error> + Send + 'static,
@@ -159,7 +160,7 @@ impl PeerService {
     }
 }
 
-/// Rejects messages for another cluster, node or group than `own`. An address can be reused by another process.
+/// Rejects messages for another cluster, node or group than `expected`. An address can be reused by another process.
 pub(super) fn check(own: Recipient, target: Option<&wire::Target>) -> Result<(), Status> {
     let own = convert::target(own);
     match target {
@@ -186,7 +187,8 @@ pub(super) fn status(error: impl std::fmt::Display) -> Status {
     Status::unavailable(error.to_string())
 }
 
-/// Refuses a program below the level of the cluster. With this code, earlier programs show the message and do not try again.
+/// Refuses a program below the level of the cluster. With this code, earlier programs show the message and do not try
+/// again.
 pub(super) fn too_early(error: Error) -> Status {
     Status::invalid_argument(error.detail())
 }
@@ -203,7 +205,7 @@ pub(super) type Answer<T> = Result<Response<T>, Status>;
 /// The responses of a call that stays open.
 pub(super) type Responses<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// The calls of the protocol. `services.rs` passes them on.
+/// The handlers of the RPCs, under their names in the protocol. `dispatch.rs` dispatches to them.
 impl PeerService {
     pub(super) async fn append(
         &self,
@@ -233,6 +235,7 @@ impl PeerService {
         Ok(Response::new(convert::voted(&answer.map_err(status)?)))
     }
 
+    /// Handles a leadership transfer from the current leader.
     pub(super) async fn take_lead(
         &self,
         request: Request<wire::TakeLeadRequest>,
@@ -252,6 +255,7 @@ impl PeerService {
         Ok(Response::new(wire::Empty {}))
     }
 
+    /// Handles the ReadIndex request of a follower, and grants a read lease if it requests one.
     pub(super) async fn latest(
         &self,
         request: Request<wire::LatestRequest>,
@@ -273,6 +277,7 @@ impl PeerService {
         Ok(Response::new(wire::LatestResponse { applied, lease }))
     }
 
+    /// Stores an event of another node in the audit log.
     pub(super) async fn note(&self, request: Request<wire::NoteRequest>) -> Answer<wire::Empty> {
         let wire::NoteRequest { target, event, user } = request.into_inner();
         self.check(target.as_ref())?;
@@ -307,6 +312,7 @@ impl PeerService {
         Ok(Response::new(wire::SignLogsResponse { applied }))
     }
 
+    /// Compares the sender's ledgers with the local ones, and reports the health of this node.
     pub(super) async fn compare(
         &self,
         request: Request<wire::CompareRequest>,
@@ -324,6 +330,7 @@ impl PeerService {
         Ok(Response::new(wire::CompareResponse { differing, report: Some(report) }))
     }
 
+    /// Transfers the leadership to the sender, unless this node prefers to lead too.
     pub(super) async fn want_lead(
         &self,
         request: Request<wire::WantLeadRequest>,
@@ -337,6 +344,7 @@ impl PeerService {
         Ok(Response::new(wire::Empty {}))
     }
 
+    /// Handles the leader's notice that this node lacks purged entries, and must copy all data.
     pub(super) async fn copy_needed(
         &self,
         request: Request<wire::CopyNeededRequest>,
@@ -353,6 +361,7 @@ impl PeerService {
         Ok(Response::new(wire::Empty {}))
     }
 
+    /// Reports to a rejoining node what this node knows about it.
     pub(super) async fn recall(
         &self,
         request: Request<wire::RecallRequest>,

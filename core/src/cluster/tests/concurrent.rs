@@ -12,7 +12,7 @@ use crate::disk::simulated::{CrashMode, Fault, OpKind};
 /// The result of an append, after it was reported.
 type Report = futures_util::future::BoxFuture<'static, bool>;
 
-/// A store whose background syncs run only when the test calls [`Deferred::sync`].
+/// A store whose background syncs run only when the test calls [`DeferredSyncStore::sync`].
 struct Deferred {
     store: LogStore,
     syncs: Arc<Mutex<Vec<Act>>>,

@@ -183,8 +183,8 @@ fn a_node_keeps_its_data_if_the_request_of_a_leader_is_outdated() {
     assert!(!copies(present, id(3, 50)) && !copies(present, id(2, 20)));
 }
 
-/// Raft keeps entries that are to be deleted while a slow node receives them, but does not send them to other nodes. If
-/// the leader asked such a node for an earlier entry, it would repeat the question without a pause.
+/// Raft keeps entries that are to be deleted while a slow node receives them, but does not send them to other nodes.
+/// If the leader asked such a node for an earlier entry, it would repeat the request without a pause.
 #[test]
 fn entries_that_are_to_be_deleted_count_as_deleted() {
     let log = open(&options(Arc::new(disk())));

@@ -29,7 +29,7 @@ impl Known {
         Known { committed: vec![found.committed], acked: found, pending: None }
     }
 
-    /// Notes that the call in progress has succeeded.
+    /// Records that the call in progress has succeeded.
     pub fn acknowledge(&mut self) {
         let step = self.pending.take().unwrap();
         let before = self.acked.clone();
@@ -41,7 +41,7 @@ impl Known {
         self.committed.push(self.acked.committed);
     }
 
-    /// Whether a crash may leave the state `found`.
+    /// Whether a crash may leave the state `recovered`.
     pub fn allows(&self, found: &Model) -> bool {
         let plain = Model { committed: found.committed, ..self.acked.clone() };
         if *found == plain && self.committed.contains(&found.committed) {

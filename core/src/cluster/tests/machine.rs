@@ -1,5 +1,5 @@
-//! The smallest state machine that openraft's test suite accepts. It stores the applied commands and the id of the last
-//! entry.
+//! The smallest state machine that openraft's test suite accepts. It stores the applied commands and the id of the
+//! last entry.
 
 use std::io;
 use std::sync::Arc;

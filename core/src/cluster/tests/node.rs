@@ -32,7 +32,7 @@ fn config() -> Arc<Config> {
     Arc::new(config.validate().unwrap())
 }
 
-/// Starts node `number` on `disk`.
+/// Starts node `node_id` on `disk`.
 async fn start(nodes: &Nodes, number: NodeId, disk: &SimDisk, machine: &Machine) -> RaftLog {
     let log = open(&small(disk));
     let store = log.store().unwrap();
@@ -58,7 +58,8 @@ fn write(nodes: &Nodes, number: u64) {
     });
 }
 
-/// Returns the commands of a machine without duplicates. A command may be written twice if the first attempt timed out.
+/// Returns the commands of a machine without duplicates. A command may be written twice if the first attempt timed
+/// out.
 fn applied(machine: &Machine) -> Vec<Bytes> {
     let mut seen = BTreeSet::new();
     machine.commands().into_iter().filter(|command| seen.insert(command.clone())).collect()

@@ -1,5 +1,5 @@
-//! A store that is opened again after every call that may have written, or after a part of these calls. So the data that
-//! a reader sees comes from disk.
+//! A store that is opened again after every call that may have written, or after a part of these calls. So the data
+//! that a reader sees comes from disk.
 
 use std::fmt::Debug;
 use std::io;
@@ -30,7 +30,7 @@ struct Inner {
     end: End,
     /// Number of calls so far that may have written.
     writes: u64,
-    /// A short run opens the log again after one in `every` of these calls.
+    /// A short run opens the log again after one in `reopen_every` of these calls.
     every: u64,
     current: Option<(RaftLog, LogStore)>,
 }
@@ -59,7 +59,7 @@ impl Reopening {
         work(&mut self.0.lock().current.as_mut().unwrap().1)
     }
 
-    /// Runs `work` on the store, then ends the log and opens it again, if this call is one of `every`.
+    /// Runs `work` on the store, then ends the log and opens it again, if this call is one of `reopen_every`.
     fn with<T>(&self, work: impl FnOnce(&mut LogStore) -> T) -> T {
         let mut inner = self.0.lock();
         let number = inner.writes;

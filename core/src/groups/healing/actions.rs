@@ -114,7 +114,8 @@ impl ClusterState {
         (voters().count() > VOTERS_MIN).then_some((*gone.0, Action::Demote))
     }
 
-    /// A node that copies group 0 stops its other replicas meanwhile. So one does this at a time, and only if no group needs it.
+    /// A node that copies group 0 stops its other replicas meanwhile. So one does this at a time, and only if no group
+    /// needs it.
     fn filling(&self) -> Option<(u64, Action)> {
         let expected = || self.nodes.iter().filter(|(_, node)| !node.record.is_gone());
         let count =

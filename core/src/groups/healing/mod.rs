@@ -1,15 +1,17 @@
-//! A cluster replaces nodes that stay silent. The leader of group 0 records such a node as *gone*, and everything else follows
-//! from this record:
+//! A cluster replaces nodes that stay silent. The leader of group 0 records such a node as *gone*, and everything else
+//! follows from this record:
 //!
 //! ```text
 //!   silent ──▶ gone ──┬─▶ the plan moves its replicas to other nodes (`placement/plan.rs`)
 //!                     └─▶ it loses its vote in group 0 ──▶ a light node copies group 0, and gets the vote
 //! ```
 //!
-//! A gone node stays a member, and each step is an ordinary change of a Raft group. So a wrong guess costs only copies: a node that
-//! returns is noted as present, catches up, and gets a vote and replicas like a new one. Only an operator removes a node.
+//! A gone node stays a member, and each step is an ordinary change of a Raft group. So a wrong guess costs only
+//! copies: a node that returns is noted as present, catches up, and gets a vote and replicas like a new one. Only an
+//! operator removes a node.
 //!
-//! The silence is measured by the leader's monotonic clock, and begins again with each leader. `actions.rs` has the rules.
+//! The silence is measured by the leader's monotonic clock, and begins again with each leader. `actions.rs` has the
+//! rules.
 
 mod actions;
 
@@ -30,7 +32,7 @@ messages! {
     /// Records that a node is drained for maintenance.
     struct Announce { node: u64, }
     /// Whether the replica of a node has all collections of its group.
-    /// Nodes also infer the level of an earlier program from this call (`cluster/peer/levels.rs`).
+    /// Nodes also infer the level of an earlier program from this call (`cluster/peer/feature_level.rs`).
     struct IsWhole {}
 }
 
@@ -93,15 +95,15 @@ pub struct Healer {
 }
 
 impl Healer {
-    /// Takes the steps that are due. A node is replaced after it was silent for `patience`, and never without one. Must be called
-    /// every few seconds. After an error, the next round tries again.
+    /// Takes the steps that are due. A node is replaced after it was silent for `replace_after`, and never without
+    /// one. Must be called every few seconds. After an error, the next round tries again.
     pub fn round(&mut self, hub: &Arc<Hub>, patience: Option<Duration>) -> Result<()> {
         let members = hub.root_replica()?.lead.members();
         if !hub.root.shard.leads() || !members.has_majority() {
             *self = Healer::default();
             return Ok(());
         }
-        // The records are read first. So an answer from before a node was drained cannot end its maintenance.
+        // The records are read first. So a response from before a node was drained cannot end its maintenance.
         let records = records::of_nodes(&hub.root)?;
         let is_usual = |(number, record): (&u64, &NodeRecord)| {
             members.caught_up.contains(number) && record.absence.is_none()
@@ -128,7 +130,7 @@ impl Healer {
         survey: &Survey,
         now_us: u64,
     ) -> BTreeMap<u64, NodeState> {
-        // A node of an earlier version may follow the log without knowing the question of the survey.
+        // A node of an earlier version may follow the log without knowing the request of the survey.
         let is_silent =
             |node: &u64| survey.facts(*node).is_none() && !members.caught_up.contains(node);
         let since = |node: &u64| (*node, self.missed.get(node).copied().unwrap_or(now_us));

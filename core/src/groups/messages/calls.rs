@@ -1,4 +1,5 @@
-//! The calls that nodes send to the replicas of a group. Each is a struct with its arguments, next to the code that answers it.
+//! The calls that nodes send to the replicas of a group. Each is a struct with its arguments, next to the code that
+//! answers it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +28,7 @@ pub const USUAL: Duration = Duration::from_secs(60);
 pub const BRIEF: Duration = Duration::from_secs(1);
 /// Time limit for calls that have their own limit, or read a whole group.
 pub const LONG: Duration = Duration::from_secs(30 * 24 * 3600);
-/// Answers with many records or descriptions end after this size.
+/// Responses with many records or descriptions end after this size.
 pub const PART_BYTES: usize = 1 << 20;
 
 /// A struct that [`messages`] has declared.
@@ -38,23 +39,23 @@ pub trait Named: Field {
 
 /// A call to a replica.
 pub trait Call: Named {
-    /// The answer.
+    /// The response.
     type Reply: Field;
     /// Whether only the leader answers.
     const NEEDS_LEAD: bool = true;
-    /// Time limit for the answer.
+    /// Time limit for the response.
     const WITHIN: Duration = USUAL;
 
-    /// Whether it may be sent again if its answer is lost.
+    /// Whether it may be sent again if its response is lost.
     fn can_repeat(&self) -> bool {
         true
     }
 
-    /// Answers it.
+    /// Runs the call on the replica that has received it.
     fn answer(&self, at: &CallContext<'_>) -> Result<Self::Reply>;
 }
 
-/// Declares structs that are sent between nodes.
+/// Declares structs that are sent between nodes. The name of a struct is part of the protocol.
 macro_rules! messages {
     ($($(#[$about:meta])* struct $name:ident { $($(#[$of_field:meta])* $field:ident: $type:ty,)* })*) => {$(
         $(#[$about])*
@@ -109,7 +110,8 @@ impl CallContext<'_> {
     }
 }
 
-/// Whether a call with this name can wait for a lock. A node must limit these, so that it has threads for the calls that release locks.
+/// Whether a call with this name can wait for a lock. A node must limit these, so that it has threads for the calls
+/// that release locks.
 pub fn may_wait(name: &str) -> bool {
     use crate::groups::transactions::branch_calls::{Count, Read, Search, Write};
     use crate::groups::transactions::outcome::Run;
@@ -147,7 +149,7 @@ impl Hub {
         })
     }
 
-    /// Answers a [`Message`](crate::groups::Message).
+    /// Answers a [`GroupMessage`](crate::groups::GroupMessage).
     pub fn answer(self: &Arc<Self>, group: u32, name: &str, body: &[u8]) -> Result<Bytes> {
         macro_rules! one_of {
             ($($module:ident { $($call:ident)* })*) => {

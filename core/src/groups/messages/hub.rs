@@ -31,7 +31,7 @@ pub(in crate::groups) struct Replica {
     pub id: ReplicaId,
     /// The collections of the group on this node.
     pub database: Arc<Database>,
-    /// Reports which replica leads the group.
+    /// The Raft group of the replica: its leader, its members, and changes of both.
     pub lead: Arc<dyn Lead>,
     /// The open transactions in this group while this replica leads. They are not replicated.
     pub branches: Branches,
@@ -68,7 +68,7 @@ impl fmt::Debug for Hub {
 }
 
 impl Hub {
-    /// Creates the hub of the node `node`, whose replica of group 0 is `root`.
+    /// Creates the router of the node `node`, whose replica of group 0 is `root`.
     pub fn new(
         node: u64,
         root: Arc<Database>,
@@ -138,7 +138,7 @@ impl Hub {
         self.root.shard.env.host.clock.monotonic_us()
     }
 
-    /// The monotonic time after `time` from now.
+    /// The monotonic time after `duration` from now.
     pub(in crate::groups) fn after(&self, time: Duration) -> u64 {
         self.now_us().saturating_add(time.as_micros() as u64)
     }
@@ -149,12 +149,12 @@ impl Hub {
         self.replicas().values().for_each(|replica| replica.database.end_waits());
     }
 
-    /// Whether a wait until `end_us` has to end.
+    /// Whether a wait until `deadline_us` has to end.
     pub(in crate::groups) fn is_over(&self, end_us: u64) -> bool {
         self.now_us() >= end_us || self.is_stopping.load(Ordering::Acquire)
     }
 
-    /// Waits until `look` returns a value. Returns `None` after `within`.
+    /// Waits until `poll` returns a value. Returns `None` after `timeout`.
     pub(in crate::groups) fn wait<T>(
         &self,
         within: Duration,
@@ -184,7 +184,7 @@ impl Hub {
         })
     }
 
-    /// Notes that `node` does not lead a group, or cannot be reached. The next call goes to another replica.
+    /// Records that `node` does not lead a group, or cannot be reached. The next call goes to another replica.
     pub fn note_refusal(&self, group: u32, node: u64) {
         let nodes = self.nodes_of(group);
         let next = nodes.iter().find(|other| **other > node).or(nodes.first());
@@ -209,7 +209,7 @@ impl Hub {
         self.call_leader(group, call, LEADER_WITHIN).1
     }
 
-    /// [`Hub::call`] that does not wait for an election. For work that is repeated anyway.
+    /// [`GroupRouter::call`] that does not wait for an election. For work that is repeated anyway.
     pub(in crate::groups) fn try_call<C: Call>(
         self: &Arc<Self>,
         group: u32,
@@ -218,7 +218,8 @@ impl Hub {
         self.call_leader(group, call, Duration::ZERO).1
     }
 
-    /// Asks each replica at least once, and continues for `patience`. Also returns the node that has answered, or may have.
+    /// Asks each replica at least once, and continues for `timeout`. Also returns the node that has answered, or may
+    /// have.
     pub(in crate::groups) fn call_leader<C: Call>(
         self: &Arc<Self>,
         group: u32,
@@ -325,7 +326,7 @@ impl Hub {
     }
 }
 
-/// Returns the hub, unless its node has stopped.
+/// Returns the router, unless its node has stopped.
 pub(in crate::groups) fn running(hub: &Weak<Hub>) -> Result<Arc<Hub>> {
     hub.upgrade().ok_or_else(|| Error::new(Code::Closed, "the node has stopped"))
 }

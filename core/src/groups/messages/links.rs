@@ -1,4 +1,5 @@
-//! What a node needs from its surroundings: messages to other nodes, and the Raft groups of its own replicas.
+//! The traits that a server or a simulation implements for a node: the transport of messages to other nodes, and the
+//! Raft groups of its own replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -24,7 +25,7 @@ pub struct Message {
     pub name: &'static str,
     /// The arguments.
     pub body: Bytes,
-    /// Time limit for the answer.
+    /// Time limit for the response.
     pub within: Duration,
     /// The tenant of the client that has caused the call.
     pub tenant: Option<Arc<str>>,
@@ -43,9 +44,9 @@ pub struct NodeFacts {
 
 /// The network between the nodes.
 pub trait Links: Debug + Send + Sync {
-    /// Passes each message to [`Hub::answer`](crate::groups::Hub::answer) of its node, at most once and all at the same time. Returns the
-    /// answers in the same order. The error is `not_leader` if a message was certainly not delivered, and `unavailable` if that
-    /// is unknown.
+    /// Passes each message to [`GroupRouter::dispatch`](crate::groups::GroupRouter::dispatch) of its node, at most
+    /// once and all at the same time. Returns the answers in the same order. The error is `not_leader` if a message
+    /// was certainly not delivered, and `unavailable` if that is unknown.
     fn send(&self, messages: Vec<Message>) -> Vec<Result<Bytes>>;
 
     /// Sends a message without waiting for anything. It can get lost.
@@ -112,7 +113,7 @@ pub enum Change {
     Remove(ReplicaId),
     /// End a change of the voters that an earlier leader has begun.
     Complete,
-    /// Transfer the lead.
+    /// Transfer the leadership.
     HandOver(ReplicaId),
 }
 

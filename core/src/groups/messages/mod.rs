@@ -1,4 +1,4 @@
-//! Calls from any node to the leader of a group: their arguments, their binary form, and the way to the leader.
+//! Calls from any node to the leader of a group: their arguments, their binary form, and their routing.
 
 pub(super) mod calls;
 pub(super) mod hub;

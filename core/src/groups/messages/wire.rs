@@ -1,4 +1,4 @@
-//! The binary form of the arguments and answers of calls between nodes.
+//! The binary form of the arguments and responses of calls between nodes.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +25,7 @@ pub fn encode(value: &impl Field) -> Bytes {
     bytes.into()
 }
 
-/// Decodes the arguments or the answer of the call `name`.
+/// Decodes the arguments or the response of the call `name`.
 pub fn decode<T: Field>(name: &str, mut bytes: &[u8]) -> Result<T> {
     T::take(&mut bytes).filter(|_| bytes.is_empty()).ok_or_else(|| unreadable(name))
 }

@@ -1,5 +1,6 @@
-//! The leader of group 0 records where the replicas of all groups should be, as `plan.rs` decides it. The nodes and the leaders of the
-//! groups follow these records (`replicas.rs`). So a new leader of group 0 needs nothing but the directory to continue.
+//! The leader of group 0 records where the replicas of all groups should be, as `plan.rs` decides it. The nodes and
+//! the leaders of the groups follow these records (`local_replicas.rs`). So a new leader of group 0 needs nothing but
+//! the directory to continue.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,6 +35,7 @@ impl<'a> ReplicaAllocator<'a> {
     /// Takes the steps that are possible now. Returns whether further ones are waiting.
     pub fn arrange(&self) -> Result<bool> {
         let Self { hub, survey } = self;
+        // Bring the record of each group up to date, and find the groups that are still changing.
         let mut groups: BTreeMap<u32, Group> = BTreeMap::new();
         let mut changing = BTreeSet::new();
         for (number, group) in &survey.directory.groups {
@@ -43,6 +45,7 @@ impl<'a> ReplicaAllocator<'a> {
             }
             groups.insert(*number, next);
         }
+        // Take each step of the plan that its group can take now.
         let is_large =
             |number: &u32| survey.leader(*number).is_some_and(|leader| leader.bytes >= LARGE_BYTES);
         let mut copies = changing.iter().any(is_large);
@@ -80,6 +83,7 @@ impl<'a> ReplicaAllocator<'a> {
             }
             touched.insert(number);
         }
+        // Store the changed groups, and end the balancing if nothing is left to do.
         for (number, next) in groups {
             let before = survey.directory.groups.get(&number).map(|group| &**group);
             hub.replace_group(number, before, next)?;
@@ -107,7 +111,7 @@ impl<'a> ReplicaAllocator<'a> {
         }
     }
 
-    /// Chooses a node for each awaited group that has none, or whose node is gone.
+    /// Chooses a node for each group that waits for its restore and has none, or whose node is gone.
     pub fn assign_restores(&self) -> Result<()> {
         let Self { hub, survey } = self;
         let usable: Vec<u64> = survey.layout().usable_nodes().map(|(node, _)| node).collect();
@@ -132,8 +136,8 @@ impl<'a> ReplicaAllocator<'a> {
         Ok(())
     }
 
-    /// Prepares the removal of a node. Returns the groups whose replicas have to move away from it first. A node that does not answer has
-    /// none, unless a group needs it for its majority.
+    /// Prepares the removal of a node. Returns the groups whose replicas have to move away from it first. A node that
+    /// does not answer has none, unless a group needs it for its majority.
     pub fn vacate(&self, node: u64) -> Result<Vec<u32>> {
         let Self { hub, survey } = self;
         let own =
@@ -183,7 +187,8 @@ impl<'a> ReplicaAllocator<'a> {
 }
 
 impl Hub {
-    /// Records the next state of a group, if it differs. Fails with `conflict` if the group is not `before` any more.
+    /// Records the next state of a group, if it differs. Fails with `conflict` if the group is not `expected` any
+    /// more.
     pub(in crate::groups) fn replace_group(
         &self,
         number: u32,
@@ -205,7 +210,7 @@ impl Hub {
         Listing::Group(number, next).record(&act)
     }
 
-    /// Changes the wishes of operators. This node must lead group 0.
+    /// Changes the placement goals that operators have set. This node must lead group 0.
     pub fn change_wishes(&self, change: impl Fn(&mut Wishes)) -> Result<()> {
         let changed = || {
             let before = self.directory().wishes.clone();
@@ -222,7 +227,7 @@ impl Hub {
     }
 }
 
-/// Returns a group with what it has achieved since its last record.
+/// Returns the record of a group, updated with the progress that the survey shows.
 fn noted(survey: &Survey, number: u32, group: &Group) -> Group {
     let mut next = group.clone();
     let leader = survey.leader(number);

@@ -1,10 +1,11 @@
-//! Moves collections between groups while they are in use. The leader of group 0 orders the steps (`shard/placement/moving.rs`), and records the
-//! phase of each move in the directory. Each step can be repeated, so the next leader continues where this one has stopped.
+//! Moves collections between groups while they are in use. The leader of group 0 orders the steps
+//! (`shard/placement/moving.rs`), and records the phase of each move in the directory. Each step can be repeated, so
+//! the next leader continues where this one has stopped.
 //!
 //! ```text
 //!   copying ──▶ switching ──▶ cleaning ──▶ done        writers wait only while the collection is switching
-//!      │            └──▶ cancelling ──▶ given up
-//!      └──▶ withdrawing ──▶ given up
+//!      │            └──▶ cancelling ──▶ cancelled
+//!      └──▶ withdrawing ──▶ cancelled
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,13 +39,14 @@ messages! {
     struct Expect { order: Order, source: Descriptor, }
     /// Whether a replica has applied the entry `index`, and has no files of a collection.
     struct HasNoTrace { id: CollectionId, index: u64, }
-    /// Lets the target fetch some blocks from the group `from`. Returns their size, and the descriptor of the arriving collection.
+    /// Lets the target fetch some blocks from the group `from`. Returns their size, and the descriptor of the arriving
+    /// collection.
     struct Pull { order: Order, from: u32, }
     /// Ends the writes in the source.
     struct Stop { order: Order, target: Descriptor, }
     /// Lets the target fetch the last blocks, and continue the collection.
     struct Adopt { order: Order, from: u32, departure: Departure, }
-    /// Gives up a move in the target. Returns false if it is too late.
+    /// Cancels a move in the target. Returns false if it is too late.
     struct Withdraw { order: Order, }
     /// Continues the collection in the source.
     struct Resume { order: Order, }
@@ -52,7 +54,7 @@ messages! {
     struct Forget { order: Order, }
 }
 
-/// Implements [`Call`] for steps that can be repeated.
+/// Implements [`GroupCall`] for steps that can be repeated.
 macro_rules! steps {
     ($($call:ident -> $reply:ty: |$this:ident, $at:ident| $answer:expr;)*) => {$(
         impl Call for $call {
@@ -106,7 +108,8 @@ impl Call for HasNoTrace {
     }
 }
 
-/// Waits until no replica of the group has files of a collection that comes back. They would need the old files to replay their logs.
+/// Waits until no replica of the group has files of a collection that comes back. They would need the old files to
+/// replay their logs.
 fn wait_for_deletion(at: &CallContext<'_>, id: CollectionId) -> Result<()> {
     // A replica deletes the files when all earlier records are in blocks, and only the leader can end blocks.
     at.shard().seal_all()?;
@@ -125,7 +128,8 @@ fn wait_for_deletion(at: &CallContext<'_>, id: CollectionId) -> Result<()> {
     Ok(())
 }
 
-/// Fetches at least one block, if the source has one, and logs the whole blocks among the fetched leaves. Returns their size.
+/// Fetches at least one block, if the source has one, and logs the whole blocks among the fetched leaves. Returns
+/// their size.
 fn pull(at: &CallContext<'_>, order: Order, from: u32) -> Result<u64> {
     let Some(view) = MoveTarget(at.shard()).arriving(order.id) else { return Ok(0) };
     let mut leaves = Vec::<CarriedLeaf>::new();
@@ -152,7 +156,8 @@ fn pull(at: &CallContext<'_>, order: Order, from: u32) -> Result<u64> {
 }
 
 impl Hub {
-    /// Takes the next step of the move of the collection `name`. Returns its place afterwards. This node must lead group 0.
+    /// Takes the next step of the move of the collection `name`. Returns its placement afterwards. This node must lead
+    /// group 0.
     pub(super) fn advance_move(self: &Arc<Self>, name: &str) -> Result<Option<Placement>> {
         let place = self.directory().places.get(name).cloned();
         let Some((place, moving)) = place.as_ref().and_then(|place| Some((place, place.moving?)))
@@ -175,7 +180,7 @@ struct RunningMove<'a> {
 }
 
 impl RunningMove<'_> {
-    /// Returns the next state of the place, if the phase has ended.
+    /// Returns the next state of the placement, if the phase has ended.
     fn step(&self) -> Result<Option<Placement>> {
         let RunningMove { hub, place, moving: Move { from, to, phase } } = *self;
         let order = Order { id: place.id, stamp: place.stamp };
@@ -214,17 +219,18 @@ impl RunningMove<'_> {
         })
     }
 
-    /// Gives up a move in its target. Returns false if it is too late.
+    /// Cancels a move in its target. Returns false if it is too late.
     fn withdraw(&self, order: Order) -> Result<bool> {
         let may_be_skipped = self.moving.phase == Phase::Withdrawing && self.moving.to != 0;
         match self.hub.try_call(self.moving.to, &Withdraw { order }) {
-            // Before the switch, the target cannot have taken over. It deletes its copy when it runs again (`strays.rs`).
+            // Before the switch, the target cannot have taken over. It deletes its copy when it runs again
+            // (`stray_copies.rs`).
             Err(error) if may_be_skipped && error.code() == Code::Unavailable => Ok(true),
             withdrawn => withdrawn,
         }
     }
 
-    /// Returns the state that gives up the move after a failed step. Returns the error if the step has to be repeated.
+    /// Returns the state that cancels the move after a failed step. Returns the error if the step has to be repeated.
     fn give_up(&self, error: Error) -> Result<Placement> {
         let phase = match self.moving.phase {
             Phase::Copying if is_final(&error) => Phase::Withdrawing,
@@ -278,7 +284,8 @@ impl Mover {
                 continue;
             }
             let mut advanced = hub.advance_move(name);
-            // Lists and cuts wait while a collection is switching, so the other moves must not come between.
+            // Lists and consistent snapshots wait while a collection is switching, so the other moves must not come
+            // between.
             if advanced
                 .as_ref()
                 .is_ok_and(|place| place.as_ref().is_some_and(Placement::is_switching))
@@ -301,7 +308,7 @@ impl Mover {
         is_busy
     }
 
-    /// Returns an obstacle if the target of a move falls behind the writers.
+    /// Returns a message for the operator if the target of a move falls behind the writers.
     fn watch_backlog(
         &mut self,
         hub: &Arc<Hub>,

@@ -1,5 +1,5 @@
-//! What operators ask of a cluster with several groups. The leader of group 0 records it in the directory, and `allocator.rs` and
-//! `mover.rs` carry it out.
+//! The requests of operators to add groups and to move collections. The leader of group 0 records each in the
+//! directory, and `allocator.rs` and `collection_mover.rs` carry it out.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ pub struct NewGroups {
 }
 
 impl Hub {
-    /// Records new groups, and returns their numbers. They can be used as soon as they are founded.
+    /// Records new groups, and returns their numbers. They can be used as soon as they are bootstrapped.
     pub fn add_groups(self: &Arc<Self>, new: &NewGroups) -> Result<Vec<u32>> {
         self.root.shard.env.levels.check_all_read(Level::Archives, "a new group")?;
         let survey = self.survey()?;
@@ -154,7 +154,8 @@ impl Hub {
         }
     }
 
-    /// Fails with `collection_not_found` if group 0 lacks the collection `name`, and the directory names no other group.
+    /// Fails with `collection_not_found` if group 0 lacks the collection `name`, and the directory names no other
+    /// group.
     pub fn check_exists(&self, name: &str) -> Result<()> {
         match self.root.shard.current().by_name(name) {
             Err(error) if error.code() == Code::CollectionNotFound => Err(error),
@@ -162,7 +163,7 @@ impl Hub {
         }
     }
 
-    /// Gives up the move of the collection `name`, if its target is still copying it.
+    /// Cancels the move of the collection `name`, if its target is still copying it.
     pub fn cancel_move(&self, name: &str) -> Result<()> {
         let place = self.directory().places.get(name).cloned();
         let copying = place

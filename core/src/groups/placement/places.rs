@@ -1,7 +1,8 @@
 //! Finds the group of a collection.
 //!
-//! A node first trusts its own copy of the directory, so calls work while group 0 has no leader. If the copy is outdated, the
-//! group does not have the collection and refuses the call. Only then the node asks the leader of group 0.
+//! A node first trusts its own copy of the directory, so calls work while group 0 has no leader. If the copy is
+//! outdated, the group does not have the collection and refuses the call. Only then the node asks the leader of group
+//! 0.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,8 +80,8 @@ impl Hub {
         self.directory_at(self.call(0, &Version {})?)
     }
 
-    /// Waits up to a second until all nodes have the newest changes of group 0. Nodes that are slower, or cannot be reached, get them
-    /// later.
+    /// Waits up to a second until all nodes have the newest changes of group 0. Nodes that are slower, or cannot be
+    /// reached, get them later.
     pub(in crate::groups) fn await_all_nodes(self: &Arc<Self>) -> Result<()> {
         let index = self.call(0, &Version {})?;
         let calls: Vec<_> =
@@ -102,7 +103,8 @@ impl Hub {
         })
     }
 
-    /// Returns the group of the collection `name`, or 0 if there is none. Waits while the collection switches between two groups.
+    /// Returns the group of the collection `name`, or 0 if there is none. Waits while the collection switches between
+    /// two groups.
     pub fn locate(self: &Arc<Self>, name: &str) -> Result<u32> {
         self.directory_at(self.call(0, &Locate { name: name.to_owned() })?)?;
         let look = || {
@@ -113,7 +115,8 @@ impl Hub {
         self.wait(LEADER_WITHIN, look).ok_or_else(|| unfinished(name))
     }
 
-    /// Calls `act` with the group of the collection `name`, and again with another group if the collection is not there.
+    /// Calls `action` with the group of the collection `name`, and again with another group if the collection is not
+    /// there.
     pub(in crate::groups) fn in_group_of<T>(
         self: &Arc<Self>,
         name: &str,
@@ -137,8 +140,8 @@ impl Hub {
         Err(unfinished(name))
     }
 
-    /// Runs `act` while no collection switches between groups. Each one is then live in exactly the group that the directory
-    /// names. Runs it again if a switch has begun meanwhile.
+    /// Runs `action` while no collection switches between groups. Each one is then live in exactly the group that the
+    /// directory names. Runs it again if a switch has begun meanwhile.
     pub(in crate::groups) fn without_switches<T>(
         self: &Arc<Self>,
         mut act: impl FnMut(&Arc<Directory>) -> Result<T>,
@@ -152,7 +155,7 @@ impl Hub {
         Err(Error::new(Code::Unavailable, "too many collections move between groups; try again"))
     }
 
-    /// Runs `act` once. Also returns whether no switch has begun meanwhile.
+    /// Runs `action` once. Also returns whether no switch has begun meanwhile.
     pub(in crate::groups) fn try_without_switches<T>(
         self: &Arc<Self>,
         act: impl FnOnce(&Arc<Directory>) -> Result<T>,
@@ -166,8 +169,8 @@ impl Hub {
         Ok((done, self.newest_directory()?.switches == directory.switches))
     }
 
-    /// Records the next state of a place, unless it is not `before` any more. Returns whether it was recorded. This node must lead
-    /// group 0.
+    /// Records the next state of a placement, unless it is not `expected` any more. Returns whether it was recorded.
+    /// This node must lead group 0.
     pub(in crate::groups) fn replace_place(
         &self,
         name: &str,
@@ -182,8 +185,9 @@ impl Hub {
         Listing::Place(name.to_owned(), next).record(&act).map(|()| true)
     }
 
-    /// The highest stamp that a group can know for the name with this place. After a recovery of group 0, the groups can know those of
-    /// lost records. Its incarnation is far higher than these.
+    /// The highest stamp, which is the version of a placement, that a group can know for this collection name. After a
+    /// recovery of group 0, the groups can know the stamps of lost records. The new generation of group 0 is far
+    /// higher than these.
     pub(in crate::groups) fn stamp_of(&self, place: Option<&Placement>) -> u64 {
         place.map_or(0, |place| place.stamp).max(self.root.incarnation() - 1)
     }

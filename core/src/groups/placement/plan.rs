@@ -3,9 +3,10 @@
 //! The aims, in this order:
 //! 1. No replica is on a node that leaves, is gone or was removed, and each group has as many replicas as it should.
 //! 2. A group that should be led in a region has a replica there.
-//! 3. Only while the cluster is being balanced: the replicas of each group are in as many regions as possible. Then the nodes have equal
-//!    shares of the replicas and of their bytes.
-//! 4. No group is led by a node with a wrong clock. Each group is led in its region, and the nodes lead equally many groups, including group 0.
+//! 3. Only while the cluster is being balanced: the replicas of each group are in as many regions as possible. Then
+//!    the nodes have equal shares of the replicas and of their bytes.
+//! 4. No group is led by a node with a wrong clock. Each group is led in its region, and the nodes lead equally many
+//!    groups, including group 0.
 //!
 //! Each step improves one aim and harms no earlier one, so every plan ends.
 
@@ -92,7 +93,7 @@ impl fmt::Display for Step {
     }
 }
 
-/// What a node has.
+/// The replicas and leaders on one node.
 #[derive(Clone, Copy, Debug, Default)]
 struct Share {
     replicas: usize,
@@ -115,7 +116,7 @@ impl Layout {
         nodes.filter(|(_, node)| node.keeps_replicas && node.answers)
     }
 
-    /// Returns the steps that reach all aims, each with its group. Aim 3 only counts if it `balances`.
+    /// Returns the steps that reach all aims, each with its group. Aim 3 only counts with `rebalance`.
     pub fn plan(mut self, balances: bool) -> impl Iterator<Item = (u32, Step)> {
         std::iter::from_fn(move || {
             let (group, step) = self.next(balances)?;
@@ -204,7 +205,7 @@ impl Layout {
             .min_by_key(|node| (self.neighbours(group, *node, from), shares[node].weight))
     }
 
-    /// Aim 1.
+    /// Aim 1: moves a replica off a node that should have none, or adds a missing one.
     fn repair(&self, group: &Group, shares: &Shares) -> Option<Step> {
         let is_misplaced =
             |node: &&u64| self.nodes.get(node).is_none_or(|node| !node.keeps_replicas);
@@ -220,7 +221,7 @@ impl Layout {
         replaced.or_else(|| (group.nodes.len() < group.wanted).then(added)?)
     }
 
-    /// Aim 2.
+    /// Aim 2: moves a replica into the region in which the group should be led.
     fn reach_region(&self, group: &Group, shares: &Shares) -> Option<Step> {
         if group.lead_in.is_none()
             || group.nodes.iter().any(|node| self.is_in_wanted_region(group, *node))
@@ -236,7 +237,7 @@ impl Layout {
         Some(Step::Move(from, to))
     }
 
-    /// Aim 3.
+    /// Aim 3: moves a replica to a region with fewer replicas of the group, or to a node with less load.
     fn spread(&self, group: &Group, shares: &Shares) -> Option<Step> {
         group.nodes.iter().find_map(|&from| {
             let here = self.neighbours(group, from, Some(from));
@@ -251,7 +252,7 @@ impl Layout {
         })
     }
 
-    /// Aim 4.
+    /// Aim 4: transfers the leadership to a better node.
     fn lead(&self, group: &Group, shares: &Shares) -> Option<Step> {
         let leader = group.leader.filter(|leader| group.nodes.contains(leader))?;
         let may_lead = |node: &&u64| {

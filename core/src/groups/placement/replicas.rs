@@ -1,8 +1,9 @@
-//! Each node follows the directory: it creates and deletes the folders of its replicas, and changes the members of the groups that it
-//! leads.
+//! Each node follows the directory: it creates and deletes the folders of its replicas, and changes the members of the
+//! groups that it leads.
 //!
-//! A replica has the folder `groups/<number>`, with the layout of a node and a Raft log of its own. The first replica of a group founds
-//! it. The leader adds the others as learners, which copy its ledgers and get a vote when they have caught up.
+//! A replica has the folder `groups/<number>`, with the layout of a node and a Raft log of its own. The first replica
+//! of a group bootstraps it. The leader adds the others as learners, which copy its ledgers and get a vote when they
+//! have caught up.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -75,8 +76,8 @@ impl ReplicaFolder {
         vfs.sync_dir(dir.parent().unwrap_or(dir)).during("remove", dir)
     }
 
-    /// Prepares the folder for the replica `id`. Founds the group if this is its first replica. If a recovery applies a file of erasures,
-    /// `note` gets the result.
+    /// Prepares the folder for the replica `id`. Bootstraps the group if this is its first replica. If a recovery
+    /// applies a file of erasures, `on_erasures` gets the result.
     pub fn prepare(
         &self,
         hub: &Arc<Hub>,
@@ -136,7 +137,7 @@ impl ReplicaFolder {
         recovering::succeed(dir, options, successor, incarnation, directory, erasures)
     }
 
-    /// Creates the first replica of a group. It has an `incarnation` if it replaces a group that was given up.
+    /// Creates the first replica of a group. It has a `generation` if it replaces a group that was given up.
     pub(in crate::groups) fn found(
         &self,
         root: &Database,
@@ -179,8 +180,8 @@ impl Hub {
         })
     }
 
-    /// Deletes the folder of a group in which this node has no replica, unless this node lacks the record that has added one. Returns
-    /// whether the folder is gone.
+    /// Deletes the folder of a group in which this node has no replica, unless this node lacks the record that has
+    /// added one. Returns whether the folder is gone.
     pub fn delete_replica(&self, group: u32) -> Result<bool> {
         let folder = self.folder(group)?;
         let directory = self.directory();
@@ -205,7 +206,8 @@ impl Hub {
             .is_some_and(|wanted| !replica.lead.members().are(&wanted.replicas))
     }
 
-    /// Takes one step towards the members that the directory wants for a group, if this node leads it. Returns whether there was one.
+    /// Takes one step towards the members that the directory wants for a group, if this node leads it. Returns whether
+    /// there was one.
     pub fn keep_members(self: &Arc<Self>, group: u32) -> Result<bool> {
         let Some(replica) = self.replica(group).filter(|replica| replica.database.shard.leads())
         else {
@@ -222,7 +224,8 @@ impl Hub {
     }
 }
 
-/// Returns the next change of the members of a group that `own` leads. A voter is only removed when all wanted replicas vote.
+/// Returns the next change of the members of a group that `leader_id` leads. A voter is only removed when all wanted
+/// replicas vote.
 fn next_change(wanted: &Group, own: ReplicaId, members: &Members) -> Option<Change> {
     let Members { voters, learners, caught_up, is_changing } = members;
     if *is_changing {
@@ -238,7 +241,7 @@ fn next_change(wanted: &Group, own: ReplicaId, members: &Members) -> Option<Chan
         }
         id => Some(Change::Remove(*id)),
     };
-    // A group that was founded twice by mistake must not get members.
+    // A group that was bootstrapped twice by mistake must not get members.
     wanted.all().find(|id| *id == own && wanted.is_founded)?;
     let outdated = learners.iter().find(is_unwanted).map(|id| Change::Remove(*id));
     outdated

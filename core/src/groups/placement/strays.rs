@@ -1,4 +1,5 @@
-//! Deletes the partial copy of a collection whose move was cancelled while its target did not answer (`mover.rs`).
+//! Deletes the partial copy of a collection whose move was cancelled while its target did not answer
+//! (`collection_mover.rs`).
 
 use std::sync::Arc;
 
@@ -10,8 +11,8 @@ use crate::shard::placement::directory::{Directory, Placement};
 use crate::shard::placement::moving::{MoveTarget, Order};
 
 impl Hub {
-    /// Deletes such copies in the further groups that this node leads. Must be called every few seconds. After an error, the next call
-    /// tries again.
+    /// Deletes such copies in the further groups that this node leads. Must be called every few seconds. After an
+    /// error, the next call tries again.
     pub fn delete_stray_copies(self: &Arc<Self>) -> Result<()> {
         let replicas = self.replicas();
         let shards = replicas.range(1..).map(|(_, replica)| &replica.database.shard);

@@ -29,7 +29,7 @@ messages! {
         /// The size of their documents.
         bytes: u64,
     }
-    /// Transfers the lead of a group.
+    /// Transfers the leadership of a group.
     struct HandOver { to: ReplicaId, }
 }
 
@@ -79,7 +79,7 @@ pub struct Survey {
     pub members: BTreeMap<u64, bool>,
     /// The nodes whose clocks are known to be wrong.
     pub wrong_clocks: BTreeSet<u64>,
-    /// The answer of each node.
+    /// The response of each node.
     pub reports: BTreeMap<u64, Result<NodeReport>>,
 }
 
@@ -178,7 +178,7 @@ impl Survey {
         Layout { nodes: nodes.collect(), groups: groups.collect() }
     }
 
-    /// The steps that are left. If it `balances`, with those that balancing would take.
+    /// The remaining steps. With `rebalance`, they include those that balancing would take.
     pub fn plan(&self, balances: bool) -> impl Iterator<Item = (u32, Step)> + use<> {
         self.layout().plan(balances || self.directory.wishes.is_balancing)
     }

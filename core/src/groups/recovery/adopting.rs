@@ -1,7 +1,9 @@
-//! Corrects a recovered directory by what the further groups have. The node that has continued group 0 may have missed that groups
-//! were added, and that collections were created, moved or dropped. `copies.rs` decides which copies continue.
+//! Corrects a recovered directory by what the further groups have. The node that has continued group 0 may have missed
+//! that groups were added, and that collections were created, moved or dropped. `copy_choice.rs` decides which copies
+//! continue.
 //!
-//! This happens before a waiting group is recovered. So the directory is right when this group follows it (`reconciling.rs`).
+//! This happens before a waiting group is recovered. So the directory is right when this group follows it
+//! (`reconcile.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -65,8 +67,8 @@ impl Call for Abandon {
 }
 
 impl Hub {
-    /// Reports the groups of which this node has kept a replica, and which the recovered group 0 lacks. Must succeed once after
-    /// each start.
+    /// Reports the groups of which this node has kept a replica, and which the recovered group 0 lacks. Must succeed
+    /// once after each start.
     pub fn enlist_unknown_groups(self: &Arc<Self>) -> Result<()> {
         let env = &self.root.shard.env;
         let state = self.root.shard.snapshot();
@@ -91,7 +93,8 @@ impl Hub {
 }
 
 impl RecoveryPlan {
-    /// Compares the copies `own` of this waiting group, and the places that name this group, with all other copies.
+    /// Compares the copies `group_copies` of this waiting group, and the placements that name this group, with all
+    /// other copies.
     pub(super) fn choose_copies(
         &self,
         hub: &Arc<Hub>,
@@ -129,7 +132,8 @@ impl RecoveryPlan {
         }
         add(waiting, false);
         let choices = add(hub.call(0, &Copies {})?, true);
-        // The groups that were just recovered may still be starting, so they are only asked if their copies can matter.
+        // The groups that were just recovered may still be starting, so they are only asked if their copies can
+        // matter.
         if choices.iter().all(CopyChoice::changes_nothing) {
             return Ok(choices);
         }
@@ -140,7 +144,7 @@ impl RecoveryPlan {
 }
 
 impl CopyChoice {
-    /// Carries out this choice. The waiting groups delete their copies when they are recovered. Unless the operator `gives_up` records,
+    /// Carries out this choice. The waiting groups delete their copies when they are recovered. Without `accept_loss`,
     /// this fails if a copy has got some since the choice. It can be repeated after a crash, with a new choice.
     pub(super) fn adopt(&self, hub: &Arc<Hub>, gives_up: bool) -> Result<()> {
         let CopyChoice { name, place: before, .. } = self;
@@ -150,7 +154,7 @@ impl CopyChoice {
             let is_replaced = hub.replace_place(name, before, next)?;
             is_replaced.then_some(()).ok_or_else(|| Error::new(Code::Conflict, changed()))
         };
-        // The place comes first, so that no client finds the name free in between.
+        // The placement comes first, so that no client finds the name free in between.
         if let Some(next) = self.next_place() {
             correct_place(before.as_ref(), next)?;
         }
@@ -171,7 +175,8 @@ impl CopyChoice {
         if place.as_ref().is_some_and(|place| place.moving.is_some()) {
             return Ok(());
         }
-        // No mover ends a move that the new place has replaced. Further groups delete their stray copies by themselves.
+        // No mover ends a move that the new placement has replaced. Further groups delete their stray copies by
+        // themselves.
         let unfinished = before.as_ref().filter(|it| it.moving.is_some_and(|it| it.to == 0));
         let kept: BTreeSet<_> = self.kept.iter().map(|it| (it.copy.group, it.copy.id)).collect();
         if let Some(arriving) = unfinished.filter(|it| !kept.contains(&(0, it.id))) {

@@ -1,10 +1,11 @@
-//! Decides which copy of a collection continues after a recovery of group 0. Its directory may be older than the further groups, so
-//! the copies themselves are compared. This is a pure function.
+//! Decides which copy of a collection continues after a recovery of group 0. Its directory may be older than the
+//! further groups, so the copies themselves are compared. This is a pure function.
 //!
-//! - All copies of one collection have the same leaves up to the loss. So the longest one has all records, and continues.
+//! - All copies of one collection have the same leaves up to the loss. So the longest one has all records, and
+//!   continues.
 //! - A drop in any group applies to all copies.
-//! - Of several collections with one name, the one that was created last before the loss continues. The others were dropped before
-//!   that, or were created after the recovery.
+//! - Of several collections with one name, the one that was created last before the loss continues. The others were
+//!   dropped before that, or were created after the recovery.
 
 use std::collections::BTreeMap;
 
@@ -67,7 +68,7 @@ impl CollectionCopy {
         copies.collect()
     }
 
-    /// Whether `place` sends requests to this copy.
+    /// Whether `placement` sends requests to this copy.
     pub(super) fn is_at(&self, place: Option<&Placement>) -> bool {
         match place.filter(|place| place.group != 0) {
             Some(place) => (place.id, place.group) == (self.id, self.group),
@@ -89,7 +90,7 @@ pub(super) struct Candidate {
 }
 
 impl Candidate {
-    /// `incarnation` is that of group 0. The logs of the running groups have got at least this one.
+    /// `generation` is that of group 0. The logs of the running groups have got at least this one.
     pub fn new(copy: CollectionCopy, runs: bool, incarnation: u64) -> Candidate {
         let renewed_seq = copy.recovered_seq.filter(|_| copy.incarnation >= incarnation);
         let (size_at_loss, has_changed) = match renewed_seq {
@@ -114,12 +115,12 @@ pub(super) struct DeletedCopy {
 #[derive(Clone, Debug)]
 pub(super) struct CopyChoice {
     pub name: String,
-    /// The place of the name when the copies were compared.
+    /// The placement of the name when the copies were compared.
     pub place: Option<Placement>,
     /// The copy that continues.
     pub kept: Option<Candidate>,
     pub deleted: Vec<DeletedCopy>,
-    /// Whether the collection that the place names was dropped in another group.
+    /// Whether the collection that the placement names was dropped in another group.
     is_dropped_elsewhere: bool,
 }
 
@@ -164,7 +165,7 @@ impl CopyChoice {
         }
     }
 
-    /// The place that the directory needs. `None` if it is right.
+    /// The placement that the directory needs. `None` if it is right.
     pub fn next_place(&self) -> Option<Placement> {
         let place = self.place.as_ref();
         let Some(Candidate { copy, .. }) = &self.kept else {
@@ -248,7 +249,8 @@ mod tests {
         CollectionCopy { is_dropped: true, ..copy }
     }
 
-    /// The directory has the collection 1 in `group`. Returns the group of the next place, and those that delete their copies.
+    /// The directory has the collection 1 in `group`. Returns the group of the next placement, and those that delete
+    /// their copies.
     fn choose(group: u32, copies: &[CollectionCopy]) -> (Option<u32>, Vec<(u32, bool)>) {
         let place = Placement {
             id: CollectionId([1; 16]),

@@ -1,5 +1,5 @@
-//! Carries the file of erasures from the operator to the node that continues a group. It is a record of group 0, so the recovery can
-//! be repeated after a crash.
+//! Carries the file of erasures from the operator to the node that continues a group. It is a record of group 0, so
+//! the recovery can be repeated after a crash.
 
 use crate::database::Database;
 use crate::database::erasure::file::ErasureFile;

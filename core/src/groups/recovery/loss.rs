@@ -18,13 +18,14 @@ use crate::shard::placement::directory::{Group, Placement, ReplicaId, node_of};
 use crate::shard::two_phase::TxnId;
 
 messages! {
-    /// Asks a node about the group `group`. Its replica of group 0 answers, because one without a leader may answer no calls.
+    /// Asks a node about the group `group`. Its replica of group 0 answers, because one without a leader may answer no
+    /// calls.
     struct Examine { group: u32, }
-    /// What a replica has.
+    /// The log position and the collections of a surviving replica.
     struct Remains {
         /// Its id.
         id: ReplicaId,
-        /// The incarnation of its system collection. Each recovery of the group raises it.
+        /// The generation of its system collection. Each recovery of the group raises it.
         incarnation: u64,
         /// The term of its last entry.
         term: u64,
@@ -87,7 +88,7 @@ pub struct Survivors {
 }
 
 impl Survivors {
-    /// Notes the replica of `group` whose Raft node has started, or with `None` that it has stopped.
+    /// Records the replica of `group` whose Raft node has started, or with `None` that it has stopped.
     pub fn note_started(&self, group: u32, started: Option<StartedReplica>) {
         match started {
             Some(started) => self.started.write().insert(group, Arc::new(started)),
@@ -95,7 +96,8 @@ impl Survivors {
         };
     }
 
-    /// The replica that an unfinished recovery has stopped on this node, or that the node had before the recovery of group 0.
+    /// The replica that an unfinished recovery has stopped on this node, or that the node had before the recovery of
+    /// group 0.
     fn set_aside(&self, hub: &Hub, group: u32) -> Result<Option<Remains>> {
         let is_unlisted = |it: &Arc<Group>| it.is_recovering() && it.replica_on(hub.node).is_none();
         if !hub.directory().groups.get(&group).is_some_and(is_unlisted) {
@@ -152,7 +154,8 @@ pub struct RecoveryPlan {
     pub group: u32,
     /// Its nodes, each with its replica if it answers and has one that runs.
     pub nodes: BTreeMap<u64, Option<Remains>>,
-    /// Its collections, each with the records that the best replica has at least. `None` if this replica lacks the collection.
+    /// Its collections, each with the records that the best replica has at least. `None` if this replica lacks the
+    /// collection.
     pub collections: BTreeMap<String, Option<u64>>,
     /// The transactions over several groups that have not ended in all of them.
     pub transactions: Vec<TxnId>,
@@ -237,8 +240,8 @@ impl RecoveryPlan {
         })
     }
 
-    /// The replica with the newest entry, and its node. It has all acknowledged writes that any of the others has. The entries of a
-    /// replica that has missed an earlier recovery were given up then, so they do not count.
+    /// The replica with the newest entry, and its node. It has all acknowledged writes that any of the others has. The
+    /// entries of a replica that has missed an earlier recovery were given up then, so they do not count.
     pub fn best(&self) -> Option<(u64, &Remains)> {
         let found = self.nodes.iter().filter_map(|(node, it)| Some((*node, it.as_ref()?)));
         found.max_by_key(|(_, it)| (it.incarnation, it.term, it.entry, it.time_us))

@@ -1,25 +1,26 @@
-//! Continues a further group that has lost half of its replicas or more for good, while the other groups go on. Only an operator
-//! orders this, because writes can be lost.
+//! Continues a further group that has lost half of its replicas or more for good, while the other groups go on. Only
+//! an operator orders this, because writes can be lost.
 //!
 //! ```text
 //!   examine ──▶ the directory names one successor ──▶ its node makes it the only voter ──▶ reconcile ──▶ done
-//!               (with the best data, or with none)    (`placement/replicas.rs`)
+//!               (with the best data, or with none)    (`placement/local_replicas.rs`)
 //! ```
 //!
-//! The successor has a new id. So it refuses the messages of the lost replicas, which are meant for its old one. All other
-//! replicas are deleted like those that have left, but only when the recovery is done: until then, another one can
-//! continue from them. The plan then adds new ones. The logs of the successor get new origins (`shard/replica/renewal.rs`).
+//! The successor has a new id. So it refuses the messages of the lost replicas, which are meant for its old one. All
+//! other replicas are deleted like those that have left, but only when the recovery is done: until then, another one
+//! can continue from them. The plan then adds new ones. The logs of the successor get new origins
+//! (`shard/replica/renewal.rs`).
 //!
-//! After a recovery of group 0, all further groups wait for these steps. The nodes that rejoin keep their old replicas for them.
-//! These can be newer than the directory, so it is corrected first.
+//! After a recovery of group 0, all further groups wait for these steps. The nodes that rejoin keep their old replicas
+//! for them. These can be newer than the directory, so it is corrected first.
 //!
 //! | file | purpose |
 //! |---|---|
-//! | `loss.rs` | what is left of the group, and what a recovery would lose |
-//! | `copies.rs` | decides which copy of a collection continues after a recovery of group 0 |
-//! | `adopting.rs` | corrects the recovered directory by these choices |
+//! | `loss_assessment.rs` | what is left of the group, and what a recovery would lose |
+//! | `copy_choice.rs` | decides which copy of a collection continues after a recovery of group 0 |
+//! | `directory_repair.rs` | corrects the recovered directory by these choices |
 //! | `erasures.rs` | carries a file of erasures to the successor |
-//! | `reconciling.rs` | makes the successor and the directory agree about its collections |
+//! | `reconcile.rs` | makes the successor and the directory agree about its collections |
 
 pub(super) mod adopting;
 pub(super) mod copies;
@@ -41,14 +42,16 @@ use crate::shard::replica::level::Level;
 impl RecoveryPlan {
     /// Records that the group continues from its best replica. This node must lead group 0.
     ///
-    /// `gives_up` is needed if the group has no replica, and begins again without collections, and if the recovery
-    /// [deletes records](Self::deletes_records). `erasures` is a file of erasures, whose records the group erases again.
+    /// `accept_loss` is needed if the group has no replica, and begins again without collections, and if the recovery
+    /// [deletes records](Self::deletes_records). `erasures` is a file of erasures, whose records the group erases
+    /// again.
     pub fn execute(&self, hub: &Arc<Hub>, gives_up: bool, erasures: Option<&str>) -> Result<()> {
         let levels = &hub.root.shard.env.levels;
         levels.check_remaining_read(Level::Archives, "the recovery of a group")?;
         let number = self.group;
         let best = self.best();
         let refused = |detail: String| Err(Error::new(Code::PreconditionFailed, detail));
+        // Choose the node that continues the group. The operator must have accepted any loss.
         let node = match (best, gives_up) {
             (Some((node, _)), _) if gives_up == self.deletes_records() => node,
             (Some(_), false) => {
@@ -68,6 +71,7 @@ impl RecoveryPlan {
                 ));
             }
         };
+        // Build the new record of the group, with one replica and a new generation.
         let best = best.map(|(_, best)| best);
         let (replicas, leaving) = Default::default();
         let is_founded = best.is_some();
@@ -93,7 +97,8 @@ impl RecoveryPlan {
         });
         erasures.map_or(Ok(()), |text| RecoveryErasures(&hub.root).record(text))?;
         self.choices.iter().try_for_each(|choice| choice.adopt(hub, gives_up))?;
-        // The moves come before the group. Otherwise one could take a step with the successor, whose data may be older.
+        // The moves come before the group. Otherwise one could take a step with the successor, whose data may be
+        // older.
         hub.cancel_moves_of(number)?;
         hub.replace_group(number, Some(&self.listed), next)
     }

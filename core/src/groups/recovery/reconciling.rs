@@ -1,5 +1,6 @@
-//! Makes a recovered group and the directory agree. The successor may have missed that a collection has arrived or left, and a
-//! collection must never be in two groups. The directory is right, because `adopting.rs` has corrected a recovered one:
+//! Makes a recovered group and the directory agree. The successor may have missed that a collection has arrived or
+//! left, and a collection must never be in two groups. The directory is right, because `directory_repair.rs` has
+//! corrected a recovered one:
 //! - The group deletes the collections that the directory places elsewhere.
 //! - The directory frees the names of those that the group lacks.
 
@@ -23,7 +24,8 @@ impl Call for Reconcile {
     type Reply = Vec<CollectionId>;
 
     fn answer(&self, at: &CallContext<'_>) -> Result<Self::Reply> {
-        // The state is older than the directory. So a late call cannot touch a collection that has arrived after the recovery.
+        // The state is older than the directory. So a late call cannot touch a collection that has arrived after the
+        // recovery.
         let state = at.newest(|| Ok(at.shard().snapshot()))?;
         let directory = at.hub.newest_directory()?;
         let group = at.shard().env.group;
@@ -86,7 +88,7 @@ impl Hub {
         self.replace_group(number, Some(group), Group { recovery, ..group.clone() })
     }
 
-    /// Gives up the moves from and to a group. The mover ends them when the group answers.
+    /// Cancels the moves from and to a group. The mover ends them when the group answers.
     pub(super) fn cancel_moves_of(&self, group: u32) -> Result<()> {
         let directory = self.directory();
         for (name, place) in directory.moving.iter().map(|name| (name, &directory.places[name])) {

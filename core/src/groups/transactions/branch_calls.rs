@@ -29,7 +29,7 @@ use crate::transaction::{TransactionOptions, TransactionState};
 const FIRST_RECORDS: usize = 64;
 
 messages! {
-    /// The branch of a read or a write.
+    /// Names the branch and the collection within which a read or a write runs.
     struct Within {
         txn: TxnId,
         /// The options and the principal, if this is the first call of the branch.
@@ -51,42 +51,44 @@ messages! {
     struct Search { within: Within, is_scan: bool, request: Bytes, }
     /// Counts the records of a `FindRequest`.
     struct Count { within: Within, request: Bytes, }
-    /// Continues or drops a search.
+    /// Returns the next page of a search if `is_wanted` is set. Otherwise closes its cursor.
     struct More { cursor: u64, is_wanted: bool, }
-    /// Some records of a search, and the cursor for more.
+    /// One page of the records of a search, and the cursor for the next page.
     struct Found { records: Vec<Record>, cursor: Option<u64>, }
     /// Precedes the commit of a follower. See [`Session::note_journals`](crate::transaction::Session::note_journals).
     struct Journals { txn: TxnId, names: Vec<String>, }
-    /// The first step of a commit over several groups. See [`Session::check_branch`](crate::transaction::Session::check_branch).
+    /// The first step of a commit over several groups. See
+    /// [`Session::check_branch`](crate::transaction::Session::check_branch).
     struct Check { txn: TxnId, lock_timeout_ms: u64, }
-    /// Logs the writes of a branch other than the home.
+    /// Logs the writes of a branch other than the primary.
     struct Prepare { terms: PrepareTerms, request: Option<RequestId>, }
     /// The writes of a prepared branch.
     struct Staged {
         digest: Hash,
         /// Their sequence numbers begin at 0 in each collection.
         records: Vec<WrittenInfo>,
-        /// The collections, in the order of the sequence numbers that [`Resolve`](super::settling::Resolve) returns.
+        /// The collections, in the order of the sequence numbers that [`Resolve`](super::in_doubt::Resolve) returns.
         collections: Vec<String>,
     }
     /// Ends a branch that has only read, and confirms that it has held its locks until now.
     struct Confirm { txn: TxnId, }
-    /// Commits the only branch with writes, or the home. Returns the commit time and the records.
+    /// Commits the only branch with writes, or the primary. Returns the commit time and the records.
     struct Commit {
         txn: TxnId,
+        /// Whether the branch has passed [`Check`].
         is_checked: bool,
-        /// For the home: its terms, and the digests of all other participants.
+        /// For the primary: its terms, and the digests of all other participants.
         close: Option<(PrepareTerms, Vec<Share>)>,
         request: Option<RequestId>,
     }
     /// Rolls a branch back.
     struct End { txn: TxnId, }
-    /// Says that the coordinator of these transactions still runs.
+    /// The heartbeat of the coordinator of these transactions. It keeps their branches open.
     struct Keep { txns: Vec<TxnId>, }
 }
 
 impl Within {
-    /// Runs `act` on the branch.
+    /// Runs `action` on the branch.
     fn run<T>(
         &self,
         at: &CallContext<'_>,
@@ -117,8 +119,8 @@ impl Within {
     }
 }
 
-/// Translates the error that has ended a branch. If a collection has moved, the coordinator must not follow it, because the
-/// branch has lost its writes and locks. The whole transaction has to run again.
+/// Translates the error that has ended a branch. If a collection has moved, the coordinator must not follow it,
+/// because the branch has lost its writes and locks. The whole transaction has to run again.
 fn ended_by(error: Error) -> Error {
     match is_elsewhere(&error) {
         true => {
@@ -128,7 +130,7 @@ fn ended_by(error: Error) -> Error {
     }
 }
 
-/// Implements [`Call`] for calls that change their branch, and can wait for locks.
+/// Implements [`GroupCall`] for calls that change their branch, and can wait for locks.
 macro_rules! once {
     ($($call:ident -> $reply:ty: |$this:ident, $at:ident| $answer:block)*) => {$(
         impl Call for $call {
@@ -218,7 +220,7 @@ once! {
     }
 }
 
-/// Runs `act` on a branch, and ends it.
+/// Runs `action` on a branch, and ends it.
 fn last_step<T>(
     at: &CallContext<'_>,
     txn: TxnId,

@@ -1,7 +1,8 @@
-//! The open branches on the leader of a group. A branch is the part of a transaction in one group: an ordinary transaction, with the
-//! id that all its branches share.
+//! The open branches on the leader of a group. A branch is the part of a transaction in one group: an ordinary
+//! transaction, with the id that all its branches share.
 //!
-//! Nothing here is replicated. A new leader knows no branches, so their transactions fail with `conflict` and run again.
+//! Nothing here is replicated. A new leader knows no branches, so their transactions fail with `conflict` and run
+//! again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,11 +14,11 @@ use crate::host::sync::Mutex;
 use crate::shard::replica::epoch::Permit;
 use crate::shard::two_phase::TxnId;
 
-/// A branch is rolled back if its coordinator gives no sign of life for this time.
+/// A branch is rolled back if its coordinator sends no heartbeat for this time.
 const LEASE_US: u64 = 3_000_000;
-/// A coordinator gives a sign of life twice a second. It counts as running for this time afterwards.
+/// A coordinator sends a heartbeat twice a second. It counts as running for this time afterwards.
 const ALIVE_US: u64 = 1_500_000;
-/// A branch that waits for a cut asks again within this time.
+/// A branch that waits for a snapshot asks again within this time.
 const ASKS_AGAIN_US: u64 = 50_000;
 /// The rest of a scan is dropped if no one asks for it within this time.
 const CURSOR_US: u64 = 120_000_000;
@@ -28,29 +29,29 @@ const FENCE_US: u64 = 60_000_000;
 #[derive(Default)]
 pub struct Branches(Mutex<BranchTable>);
 
-/// The state of `Branches`. Its one mutex orders the beginning of a commit against cuts and fences.
+/// The state of `OpenBranches`. Its one mutex orders the beginning of a commit against snapshots and fences.
 #[derive(Default)]
 struct BranchTable {
     /// The branches by transaction. A branch is rolled back and dropped without the lock of this
     /// table.
     open: BTreeMap<TxnId, Branch>,
-    /// The cuts for which no further branch passes its check, each with its end, and with the permit under which the running commits have
-    /// ended.
+    /// The consistent snapshots that hold commits back, by id. While there is one, no further branch passes its check.
     holds: BTreeMap<TxnId, (u64, Option<Permit>)>,
-    /// The lanes of requests that must not commit any more, each with the end of this refusal.
+    /// The slots of requests that must not commit any more, each with the end of this refusal.
     fenced: BTreeMap<[u8; 16], u64>,
-    /// Scans that have more records, each with its end.
+    /// Scans that have more records, each with its expiry time.
     cursors: BTreeMap<u64, (u64, Records)>,
 }
 
 struct Branch {
     session: Arc<EmbeddedSession>,
+    /// When the last call or heartbeat of its coordinator arrived.
     heard_us: u64,
-    /// Whether its commit has begun. A cut waits for its end.
+    /// Whether its commit has begun. A snapshot waits for its end.
     is_checked: bool,
-    /// Until when it counts as waiting for the end of a cut. Further cuts let it go first.
+    /// Until when it counts as waiting for the end of a snapshot. Further snapshots let it go first.
     waits_until_us: u64,
-    /// The lane of the request that commits it at the moment.
+    /// The slot of the request that commits it at the moment.
     committing: Option<[u8; 16]>,
 }
 
@@ -80,7 +81,7 @@ impl Branches {
         self.0.lock().open.get(&txn).map(|branch| branch.session.clone()).ok_or_else(|| gone(txn))
     }
 
-    /// Notes a sign of life of the coordinators of these transactions.
+    /// Records a heartbeat of the coordinators of these transactions.
     pub fn keep(&self, txns: &[TxnId], now_us: u64) {
         let mut table = self.0.lock();
         for txn in txns {
@@ -91,7 +92,7 @@ impl Branches {
     /// Removes a branch, and rolls it back unless it has ended.
     pub fn end(&self, txn: TxnId) {
         let session = self.get(txn);
-        // It counts for cuts until it has released its locks.
+        // It counts for snapshots until it has released its locks.
         session.iter().for_each(|branch| branch.session.rollback());
         let _removed = self.0.lock().open.remove(&txn);
     }
@@ -117,7 +118,7 @@ impl Branches {
         drop((abandoned, cursors));
     }
 
-    /// Notes that the commit of a branch begins. Returns false if it has to wait for a cut.
+    /// Records that the commit of a branch begins. Returns false if it has to wait for a snapshot.
     pub fn try_check(&self, txn: TxnId, now_us: u64) -> Result<bool> {
         let mut table = self.0.lock();
         let is_held = table.holds.values().any(|(end_us, _)| *end_us > now_us);
@@ -138,8 +139,8 @@ impl Branches {
         table.open.get(&txn).is_some_and(|it| it.is_checked && now_us < it.heard_us + ALIVE_US)
     }
 
-    /// Lets no further branch pass its check for `within_us`. Returns false if branches wait for an earlier cut. Otherwise
-    /// overlapping cuts could keep them waiting for ever.
+    /// Lets no further branch pass its check for `duration_us`. Returns false if branches wait for an earlier
+    /// snapshot. Otherwise overlapping snapshots could keep them waiting for ever.
     pub fn try_hold(&self, cut: TxnId, now_us: u64, within_us: u64) -> bool {
         let mut table = self.0.lock();
         let is_free = table.open.values().all(|branch| branch.waits_until_us <= now_us);
@@ -149,7 +150,7 @@ impl Branches {
         is_free
     }
 
-    /// Notes that all commits have ended for which a cut has waited.
+    /// Records that all commits have ended for which a snapshot has waited.
     pub fn note_permit(&self, cut: TxnId, permit: Permit) {
         self.0.lock().holds.entry(cut).and_modify(|(_, noted)| *noted = Some(permit));
     }
@@ -159,7 +160,8 @@ impl Branches {
         self.0.lock().holds.remove(&cut).filter(|(end_us, _)| *end_us > now_us)?.1
     }
 
-    /// Notes that the request on `lane` commits a branch. Fails if a client has learned that this request is not committed.
+    /// Records that the request on `request_slot` commits a branch. Fails if a client has learned that this request is
+    /// not committed.
     pub fn begin_commit(&self, txn: TxnId, lane: [u8; 16]) -> Result<()> {
         let mut table = self.0.lock();
         if table.fenced.contains_key(&lane) {
@@ -172,12 +174,12 @@ impl Branches {
         Ok(())
     }
 
-    /// Refuses later commits of the request on `lane`.
+    /// Refuses later commits of the request on `request_slot`.
     pub fn fence(&self, lane: [u8; 16], now_us: u64) {
         self.0.lock().fenced.insert(lane, now_us + FENCE_US);
     }
 
-    /// Whether the request on `lane` commits a branch at the moment.
+    /// Whether the request on `request_slot` commits a branch at the moment.
     pub fn is_committing(&self, lane: [u8; 16]) -> bool {
         self.0.lock().open.values().any(|branch| branch.committing == Some(lane))
     }

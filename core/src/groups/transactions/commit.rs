@@ -4,12 +4,13 @@
 //! |---|---|---|
 //! | 1 `Check` | each branch, one after the other | nothing |
 //! | 2 `Confirm` | each branch that has only read | nothing |
-//! | 2 `Prepare` | each branch with writes, except for the home | records and locks |
-//! | 3 `Commit` | the home, which is the lowest group with writes | records and decision: **the commit point** |
+//! | 2 `Prepare` | each branch with writes, except for the primary | records and locks |
+//! | 3 `Commit` | the primary, which is the lowest group with writes | records and decision: **the commit point** |
 //! | 4 `Resolve` | the prepared branches | that their records are visible |
 //!
-//! A transaction with one branch needs only `Commit` or `Confirm`. Checks and the holds of cuts are taken in ascending order of the
-//! groups, so they cannot wait for each other in a cycle. If the coordinator is lost, `settling.rs` ends what it has left.
+//! A transaction with one branch needs only `Commit` or `Confirm`. Checks and the holds of snapshots are taken in
+//! ascending order of the groups, so they cannot wait for each other in a cycle. If the coordinator is lost,
+//! `in_doubt.rs` ends what it has left.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,13 +30,13 @@ use crate::shard::two_phase::{PrepareTerms, PreparedInfo, Share, Verdict};
 /// A transaction after its commit point.
 #[derive(Default)]
 pub struct Decided {
-    /// The commit time at the home. `None` if nothing was written.
+    /// The commit time at the primary. `None` if nothing was written.
     time_us: Option<i64>,
-    /// The home and its records.
+    /// The primary and its records.
     home: (u32, Vec<WrittenInfo>),
     /// The other groups with writes.
     prepared: BTreeMap<u32, Staged>,
-    /// The whole result, if it was found after the answer of the home was lost.
+    /// The whole result, if it was found after the response of the primary was lost.
     found: Option<CommitInfo>,
 }
 
@@ -46,6 +47,7 @@ impl Coordinator {
         inner: &mut TxnProgress,
         request: Option<RequestId>,
     ) -> Result<Decided> {
+        // Step 1 is only needed for a transaction that writes and has several branches.
         let writers: Vec<u32> =
             inner.writes.iter().copied().collect::<BTreeSet<_>>().into_iter().collect();
         let is_checked = !writers.is_empty() && inner.branches.len() > 1;
@@ -55,6 +57,7 @@ impl Coordinator {
         if is_checked && !bug!("prepare_before_check") {
             self.check_all(inner)?;
         }
+        // Step 2: confirm the branches that have only read, and prepare the others except for the primary.
         if !self.options.read_only && !bug!("reader_not_confirmed") {
             self.confirm_readers(inner, &writers)?;
         }
@@ -72,11 +75,12 @@ impl Coordinator {
         });
         let staged = self.hub.call_each_at(&prepares.collect::<Vec<_>>());
         let staged = staged.into_iter().collect::<Result<Vec<Staged>>>();
-        // Only the home can commit, and it was not asked. So the others may abort at once.
+        // Only the primary can commit, and it was not asked. So the others may abort at once.
         let staged = staged.map_err(|error| self.abort(others, lost_branch(error)))?;
         let prepared: BTreeMap<u32, Staged> = others.iter().copied().zip(staged).collect();
         inner.branches.retain(|group, _| !prepared.contains_key(group));
 
+        // Step 3: commit at the primary. After an error, only its log shows whether it has committed.
         let shares = prepared
             .iter()
             .map(|(group, staged)| Share { shard: *group, digest: Some(staged.digest) });
@@ -135,7 +139,8 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Lets the participants drop what they may have prepared, and returns `error`. If a message is lost, they ask the home.
+    /// Lets the participants drop what they may have prepared, and returns `error`. If a message is lost, they ask the
+    /// primary.
     fn abort(&self, participants: &[u32], error: Error) -> Error {
         self.post_verdict(participants.iter().copied(), Verdict::Abort, 0);
         error
@@ -156,7 +161,8 @@ impl Coordinator {
         }
     }
 
-    /// Finds out whether the home has committed, after its call has failed with `failure`. If it has not, it never will.
+    /// Finds out whether the primary has committed, after its call has failed with `failure`. If it has not, it never
+    /// will.
     fn find_out(
         &self,
         home: &PrepareTerms,
@@ -181,7 +187,7 @@ impl Coordinator {
         let Some((own, staged)) = prepared.first_key_value() else {
             return if is_unknown(failure) { result() } else { Ok(None) };
         };
-        // Only the log of the home may make the others drop their records, regardless of the error.
+        // Only the log of the primary may make the others drop their records, regardless of the error.
         let asking = PreparedInfo {
             terms: PrepareTerms { own: *own, ..home.clone() },
             since_us: 0,

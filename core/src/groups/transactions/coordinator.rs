@@ -1,8 +1,8 @@
-//! A transaction on the node that serves its client. This node sends each read and write to a branch on the leader of the
-//! collection's group, and stores nothing itself. `commit.rs` ends the transaction.
+//! A transaction on the node that serves its client. This node sends each read and write to a branch on the leader of
+//! the collection's group, and stores nothing itself. `commit.rs` ends the transaction.
 //!
-//! Each group finds deadlocks among its own locks at once. A cycle over several groups ends by time: a transaction with several
-//! branches waits at most a second for a lock, then fails with `deadlock` and runs again.
+//! Each group finds deadlocks among its own locks at once. A cycle over several groups ends by time: a transaction
+//! with several branches waits at most a second for a lock, then fails with `deadlock` and runs again.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -33,8 +33,8 @@ use crate::shard::read::KeyRange;
 use crate::shard::two_phase::TxnId;
 use crate::transaction::{TransactionOptions, TransactionState};
 
-/// The longest wait for a lock of a transaction with several branches. Each transaction takes a random time between half of this
-/// and all of it, so that usually only one of a cycle gives way.
+/// The longest wait for a lock of a transaction with several branches. Each transaction takes a random time between
+/// half of this and all of it, so that usually only one of a cycle gives way.
 const CYCLE_MS: u64 = 1_000;
 /// The last bytes of a transaction's id contain the number of its coordinator.
 const NODE_BYTES: usize = 3;
@@ -61,7 +61,7 @@ impl Hub {
         }
     }
 
-    /// Returns a new id for a transaction or a cut.
+    /// Returns a new id for a transaction or a snapshot.
     pub(in crate::groups) fn new_id(&self) -> TxnId {
         let host = &self.root.shard.env.host;
         let mut id = TxnId::new(host.clock.wall_us(), &*host.random);
@@ -72,18 +72,25 @@ impl Hub {
 
 /// An open transaction. Dropping it rolls it back.
 pub struct Coordinator {
+    /// Sends the calls to the branches.
     pub(in crate::groups) hub: Arc<Hub>,
+    /// The id that all branches share.
     pub(in crate::groups) txn: TxnId,
+    /// The timeouts, and whether the transaction is read-only.
     pub(in crate::groups) options: TransactionOptions,
+    /// The principal that the branches record as the writer.
     actor: Actor,
+    /// When it began, in microseconds since 1970.
     begun_us: i64,
-    /// The end of its time, in monotonic microseconds.
+    /// When it expires, in monotonic microseconds.
     end_us: u64,
-    /// The directory of the cut, if it is read-only.
+    /// The directory of the snapshot, if it is read-only.
     cut: Option<Arc<Directory>>,
+    /// Locked during each call, so that the calls of one transaction run one at a time.
     inner: Mutex<TxnProgress>,
 }
 
+/// The changing state of a transaction. The mutex `TxnCoordinator::progress` guards it.
 pub(in crate::groups) struct TxnProgress {
     state: TransactionState,
     /// The error that has ended it, if the caller has not.
@@ -105,7 +112,7 @@ impl fmt::Debug for Coordinator {
 }
 
 impl Coordinator {
-    /// Begins a transaction. A read-only one takes a cut of all groups now.
+    /// Begins a transaction. A read-only one takes a snapshot of all groups now.
     pub fn begin(hub: &Arc<Hub>, options: TransactionOptions, actor: &Actor) -> Result<Self> {
         options.check()?;
         hub.root.check_open()?;
@@ -178,7 +185,7 @@ impl Coordinator {
         error
     }
 
-    /// Ends the branches that are left. If a message is lost, its branch ends when it gets no more signs of life.
+    /// Ends the branches that are left. If a message is lost, its branch ends when it gets no more heartbeats.
     fn end(&self, inner: &mut TxnProgress, state: TransactionState) {
         inner.state = state;
         self.hub.coordinated.0.lock().remove(&self.txn);
@@ -218,7 +225,7 @@ impl Coordinator {
         };
         match self.send_to(inner, group, name, &call) {
             Err(error) if error.code() != Code::CollectionNotFound => Err(error),
-            // The snapshot of a cut has the collections of its time, unless they have moved since.
+            // A snapshot has the collections of its time, unless they have moved since.
             Err(_)
                 if self.cut.as_ref().is_some_and(|cut| {
                     cut.places.get(name) == self.hub.directory().places.get(name)
@@ -418,7 +425,8 @@ impl Session for Coordinator {
         Pace::of(&self.hub.root.shard.env.host)
     }
 
-    // Calls outside of the transaction run on other nodes, so they cannot be recognised. They wait for its locks like all others.
+    // Calls outside of the transaction run on other nodes, so they cannot be recognised. They wait for its locks like
+    // all others.
     fn enter(&self) {}
 
     fn leave(&self) {}

@@ -3,10 +3,12 @@
 //! 1. Each group lets no further commit over several groups begin, and waits for those that have begun.
 //! 2. When all groups do so, each takes its newest state, and lets these commits continue.
 //!
-//! So no such commit happens between the moments of two groups. Commits within one group never wait, and no clocks are compared.
+//! So no such commit happens between the moments of two groups. Commits within one group never wait, and no clocks are
+//! compared.
 //!
-//! A cut is serializable. It has whole transactions, and everything that was acknowledged before it began. Of two writes to different
-//! groups that are acknowledged one after the other while it is taken, it can contain only the second.
+//! A snapshot is serializable. It has whole transactions, and everything that was acknowledged before it began. Of two
+//! writes to different groups that are acknowledged one after the other while it is taken, it can contain only the
+//! second.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,19 +24,19 @@ use crate::shard::placement::directory::Directory;
 use crate::shard::two_phase::TxnId;
 use crate::transaction::TransactionOptions;
 
-/// The longest time for which the last group holds commits back for one cut.
+/// The longest time for which the last group holds commits back for one snapshot.
 pub const HOLD: Duration = Duration::from_secs(1);
 /// The groups take step 1 one after the other. So each holds commits back this much longer than the next one.
 const HOLD_PER_GROUP: Duration = Duration::from_millis(100);
-/// How long cuts are tried. A transaction whose coordinator is lost stays prepared for some seconds.
+/// How long snapshots are tried. A transaction whose coordinator is lost stays prepared for some seconds.
 const CUT_WITHIN: Duration = Duration::from_secs(10);
 
 messages! {
-    /// Takes step 1. `later` is the number of groups that take it afterwards.
+    /// Takes step 1 for the snapshot with the id `cut`. `later` is the number of groups that take it afterwards.
     struct Hold { cut: TxnId, later: u32, }
-    /// Takes step 2 for a read-only transaction, whose id is that of the cut.
+    /// Takes step 2 for a read-only transaction, whose id is that of the snapshot.
     struct Snap { cut: TxnId, options: TransactionOptions, }
-    /// Gives up a cut.
+    /// Cancels a snapshot.
     struct Release { cut: TxnId, }
 }
 
@@ -65,7 +67,7 @@ impl Call for Hold {
 }
 
 impl CallContext<'_> {
-    /// Takes step 2 with `take`.
+    /// Takes step 2 with `capture`.
     pub(in crate::groups) fn take_held<T>(
         &self,
         cut: TxnId,
@@ -98,18 +100,19 @@ impl Call for Release {
     }
 }
 
-/// A cut whose groups have taken step 2.
+/// A snapshot whose groups have taken step 2.
 pub struct ConsistentCut<T> {
     pub id: TxnId,
     pub directory: Arc<Directory>,
     /// Its groups, each with the node of its leader.
     pub leaders: BTreeMap<u32, u64>,
-    /// The answer of each group, in ascending order of the groups.
+    /// The response of each group, in ascending order of the groups.
     pub taken: Vec<T>,
 }
 
 impl<T> ConsistentCut<T> {
-    /// Takes a cut of all groups that are not in `without`. `second` makes the call for step 2, which must use [`CallContext::take_held`].
+    /// Takes a snapshot of all groups that are not in `excluded`. `capture_call` makes the call for step 2, which must
+    /// use [`CallContext::capture_under_hold`].
     pub fn take<C: Call<Reply = T>>(
         hub: &Arc<Hub>,
         without: &[u32],

@@ -1,7 +1,7 @@
 //! Lists of operations, and the results of repeated requests.
 //!
-//! Each group that a request has written to stores its own part of the result, and this part moves with its collection. So the whole
-//! result is the sum of what the groups have.
+//! Each group that a request has written to stores its own part of the result, and this part moves with its
+//! collection. So the whole result is the sum of what the groups have.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -89,7 +89,7 @@ impl Call for Outcome {
         at.hub
             .wait(USUAL / 2, || (!branches.is_committing(lane)).then_some(()))
             .ok_or_else(running)?;
-        // A commit with an unknown outcome has ended the epoch, so the lead is not confirmed then.
+        // A commit with an unknown outcome has ended the epoch, so the leadership is not confirmed then.
         at.newest(|| {
             let answer = named::mark(&self.request, &[]).final_answer(at.shard())?;
             let state = at.shard().snapshot();
@@ -106,7 +106,8 @@ impl Call for Outcome {
 }
 
 impl Outcome {
-    /// Returns the whole result. Asks the groups `likely`, or all groups. If one has a part, asks all groups for theirs.
+    /// Returns the whole result. Asks the groups `likely_groups`, or all groups. If one has a part, asks all groups
+    /// for theirs.
     pub fn gather(&self, hub: &Arc<Hub>, likely: Option<&[u32]>) -> Result<Option<CommitInfo>> {
         let has_part = |groups: &[u32]| Ok(hub.call_all(groups, self)?.iter().any(Option::is_some));
         let is_committed = match likely {
@@ -120,7 +121,7 @@ impl Outcome {
         let parts = hub.without_switches(|directory| hub.call_all(&directory.founded(), self))?;
         Ok(parts.into_iter().flatten().reduce(|mut whole, part| {
             whole.records.extend(part.records);
-            // The home has the earliest time, and times have a fixed width.
+            // The primary has the earliest time, and times have a fixed width.
             whole.timestamp = whole.timestamp.min(part.timestamp);
             whole
         }))

@@ -1,7 +1,9 @@
-//! Ends what coordinators have left. The leader of each group does this for its own log:
-//! - If a transaction stays prepared, it asks the home for the decision. The home aborts the transaction if it has none.
-//! - For each decision that it stores as a home, it makes sure that all participants have resolved the transaction. Then it replaces
-//!   the decision by a tombstone.
+//! Resolves the transactions that their coordinators have left in doubt. The leader of each group does this for its
+//! own log:
+//! - If a transaction stays prepared, it asks the primary for the decision. The primary aborts the transaction if it
+//!   has none.
+//! - For each decision that it stores as a primary, it makes sure that all participants have resolved the transaction.
+//!   Then it replaces the decision by a tombstone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +17,8 @@ use crate::shard::Shard;
 use crate::shard::commit::committer::Committed;
 use crate::shard::two_phase::{PreparedInfo, TxnId, Verdict};
 
-/// A participant asks for the decision after it has seen a transaction prepared for this time. A coordinator needs milliseconds.
+/// A participant asks for the decision after it has seen a transaction prepared for this time. A coordinator needs
+/// milliseconds.
 const PREPARED_US: u64 = 1_500_000;
 /// A transaction that stays prepared for this time is a problem of the cluster.
 const UNDECIDED_US: i64 = 5_000_000;
@@ -23,8 +26,8 @@ const UNDECIDED_US: i64 = 5_000_000;
 const DECISIONS_AT_ONCE: usize = 10_000;
 
 messages! {
-    /// Returns the decision of the home, and its time. Aborts a transaction that has no decision yet. If the caller
-    /// `can_wait`, this fails instead while the coordinator is still committing.
+    /// Returns the primary's decision for the prepared participant `asking`, and its time. Aborts a transaction that
+    /// has no decision yet. If the caller `can_wait`, this fails instead while the coordinator is still committing.
     struct Decide { asking: PreparedInfo, can_wait: bool, }
     /// Ends transactions that are decided, each with its verdict and the time of the decision.
     struct Resolve { decided: Vec<(TxnId, Verdict, i64)>, }
@@ -64,7 +67,8 @@ impl Hub {
         self.replicas().values().for_each(|replica| replica.branches.expire(now_us));
     }
 
-    /// Describes the transactions that stay prepared in the groups which this node leads, because their homes do not decide them.
+    /// Describes the transactions that stay prepared in the groups which this node leads, because their primaries do
+    /// not decide them.
     pub fn undecided(&self) -> Vec<String> {
         let mut problems = Vec::new();
         // A group without a majority has a problem of its own.
@@ -99,12 +103,13 @@ impl Hub {
 /// Ends the transactions that coordinators have left in one replica.
 #[derive(Debug, Default)]
 pub struct Settler {
-    /// Since when each transaction is prepared, by the monotonic clock. The clock of an earlier leader may have been wrong.
+    /// Since when each transaction is prepared, by the monotonic clock. The clock of an earlier leader may have been
+    /// wrong.
     since_us: BTreeMap<TxnId, u64>,
 }
 
 impl Settler {
-    /// Whether [`Settler::round`] has something to do.
+    /// Whether [`InDoubtResolver::run_once`] has something to do.
     pub fn has_work(hub: &Hub, group: u32) -> bool {
         hub.replica(group).is_some_and(|replica| {
             let state = replica.database.shard.current();
@@ -112,7 +117,8 @@ impl Settler {
         })
     }
 
-    /// Takes one round for the replica of `group`. Must be called twice a second. After an error, the next round tries again.
+    /// Takes one round for the replica of `group`. Must be called twice a second. After an error, the next round tries
+    /// again.
     pub fn round(&mut self, hub: &Arc<Hub>, group: u32) -> Result<()> {
         let Some(replica) = hub.replica(group) else { return Ok(()) };
         let shard = &replica.database.shard;
@@ -162,8 +168,8 @@ impl SettlingRound<'_> {
         failure
     }
 
-    /// Handles the `error` of a group that was to resolve transactions. A recovered one may have lost their records, and then
-    /// refuses for ever. This must not hold up the others.
+    /// Handles the `error` of a group that was to resolve transactions. A recovered one may have lost their records,
+    /// and then refuses for ever. This must not hold up the others.
     fn skip_lost(&self, group: u32, decided: &[(TxnId, Verdict, i64)], error: Error) -> Result<()> {
         let was_recovered =
             self.hub.directory().groups.get(&group).is_some_and(|it| it.recovery.is_some());

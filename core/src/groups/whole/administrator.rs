@@ -1,5 +1,6 @@
-//! Gives the operator of a node a new administrator's token, after the last one was lost. A node cannot write a token into its own
-//! folder, as a single database does, so it asks the leader. Its folder proves that it may: the id of the cluster is a secret.
+//! Gives the operator of a node a new administrator's token, after the last one was lost. A node cannot write a token
+//! into its own folder, as a single database does, so it asks the leader. Its folder proves that it may: the id of the
+//! cluster is a secret.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -23,7 +24,8 @@ impl Call for CreateAdministrator {
 }
 
 impl Hub {
-    /// Creates a further administrator, and writes its token into the folder of this node. Returns the path of the file.
+    /// Creates a further administrator, and writes its token into the folder of this node. Returns the path of the
+    /// file.
     pub fn create_administrator(self: &Arc<Self>) -> Result<PathBuf> {
         administrator::write_file(&self.root, &self.call(0, &CreateAdministrator {})?)
     }

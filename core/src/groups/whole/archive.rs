@@ -12,9 +12,9 @@ use crate::groups::messages::hub::{Hub, running};
 messages! {
     /// Returns the markers that this node has read.
     struct DescribeArchive {}
-    /// Returns the shelves that the replicas of this node use or can use.
+    /// Returns the archive prefixes that the replicas of this node use or can use.
     struct UsedShelves {}
-    /// Reads the objects that the stubs of this group name.
+    /// Reads the objects that the stubs of this group name. `mends` requests that damage is repaired.
     struct CheckObjects { mends: bool, }
 }
 

@@ -1,7 +1,8 @@
 //! A backup of all groups in a folder. It has the form of the backup of one group, so it is restored as one database.
 //!
-//! All groups end their blocks in one cut. The node that writes the backup then fetches the leaves that its folder lacks, and hashes
-//! them again (`database/backup/mirror.rs`). A direct backup uses the same cut (`sending.rs`).
+//! All groups end their blocks in one snapshot. The node that writes the backup then fetches the leaves that its
+//! folder lacks, and hashes them again (`database/backup/mirror.rs`). A direct backup uses the same snapshot
+//! (`direct_backup.rs`).
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -38,7 +39,7 @@ use crate::shard::placement::carried::CarriedLeaf;
 use crate::shard::two_phase::TxnId;
 
 messages! {
-    /// Takes step 2 of a cut: ends all blocks. Returns the time, and the collections that belong into a backup.
+    /// Takes step 2 of a snapshot: ends all blocks. Returns the time, and the collections that belong into a backup.
     struct EndBlocks { cut: TxnId, }
     /// Returns the number of the archived leaves of a collection, and the reference to the segment with leaf `seq`.
     struct Refer { id: CollectionId, seq: u64, }
@@ -64,7 +65,7 @@ impl Call for EndBlocks {
 }
 
 impl Hub {
-    /// Ends the blocks of all groups that are not in `without`, in one cut.
+    /// Ends the blocks of all groups that are not in `excluded`, in one snapshot.
     pub(super) fn end_blocks(self: &Arc<Self>, without: &[u32]) -> Result<Originals> {
         let directory = self.newest_directory()?;
         if let Some(group) = without.iter().find(|it| !directory.groups.contains_key(it)) {
@@ -108,7 +109,7 @@ impl Hub {
             for collection in collections.clone() {
                 lacks_documents |= collection.fetch(&mut mirror, refers)?;
             }
-            // They may have been erased after the cut. The next cut contains the leaves that say so.
+            // They may have been erased after the snapshot. The next snapshot contains the leaves that say so.
             if !lacks_documents {
                 let mut sources = BTreeMap::new();
                 for collection in collections {
@@ -124,7 +125,7 @@ impl Hub {
     }
 }
 
-/// A collection as of the cut of a backup, and the group that had it then.
+/// A collection as of the snapshot of a backup, and the group that had it then.
 #[derive(Clone, Copy)]
 struct BackedUpCollection<'a> {
     hub: &'a Arc<Hub>,
@@ -133,7 +134,8 @@ struct BackedUpCollection<'a> {
 }
 
 impl BackedUpCollection<'_> {
-    /// Calls [`Refer`], if this node has an archive. Nodes of earlier versions do not know the call, and have no archived segments.
+    /// Calls [`Refer`], if this node has an archive. Nodes of earlier versions do not know the call, and have no
+    /// archived segments.
     fn refer(self, seq: u64) -> Result<(u64, Option<Reference>)> {
         let BackedUpCollection { hub, group, original: Original { descriptor: of, .. } } = self;
         if !hub.root.shard.env.archive.settings().moves_segments() {
@@ -149,12 +151,13 @@ impl BackedUpCollection<'_> {
         }
     }
 
-    /// Adds the leaves of a collection that the backup lacks. Returns whether some of them are records without a document.
+    /// Adds the leaves of a collection that the backup lacks. Returns whether some of them are records without a
+    /// document.
     fn fetch(self, mirror: &mut Mirror, refers: bool) -> Result<bool> {
         let BackedUpCollection { hub, group, original } = self;
         let Descriptor { id, name, .. } = &original.descriptor;
-        // The end of the archived segment whose leaves are being copied. `None` after the last such segment.
         let mut lacks_documents = false;
+        // The end of the archived segment whose leaves are being copied. `None` after the last such segment.
         let mut segment_end = refers.then_some(0);
         while mirror.size(*id) < original.end_seq {
             supervision::check_rights()?;
@@ -168,7 +171,7 @@ impl BackedUpCollection<'_> {
                 }
             }
             let leaves = match hub.call(group, &call) {
-                // It has moved since the cut. Its leaves are the same in every group.
+                // It has moved since the snapshot. Its leaves are the same in every group.
                 Err(error) if error.code() == Code::CollectionNotFound => {
                     hub.in_group_of(name, |group| hub.call(group, &call))?
                 }
@@ -205,7 +208,8 @@ impl OtherGroups for Weak<Hub> {
 
     fn leaves(&self, id: CollectionId, first_seq: u64) -> Result<Vec<CarriedLeaf>> {
         let hub = running(self)?;
-        // The directory does not name the groups of dropped collections. A lost group matters only if no other one has the leaves.
+        // The directory does not name the groups of dropped collections. A lost group matters only if no other one has
+        // the leaves.
         let mut outcome = Ok(Vec::new());
         for group in hub.newest_directory()?.groups.keys() {
             match hub.call(*group, &Leaves { id, first_seq }) {

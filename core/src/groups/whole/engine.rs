@@ -1,7 +1,8 @@
 //! The whole database of a cluster with several groups, as an [`Engine`].
 //!
-//! A server uses it for the requests that do not concern exactly one collection. It sends the others to the engine of their group, so
-//! most calls on one collection are not offered here. `get`, `get_many` and `scan` are, for jobs inside of the server.
+//! A server uses it for the requests that do not concern exactly one collection. It sends the others to the engine of
+//! their group, so most calls on one collection are not offered here. `get`, `get_many` and `scan` are, for jobs
+//! inside of the server.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -57,7 +58,8 @@ impl Hub {
 }
 
 impl ClusterEngine {
-    /// Creates a collection in group 0, where names are unique. Then it moves to another group if collections are spread.
+    /// Creates a collection in group 0, where names are unique. Then it moves to another group if collections are
+    /// spread.
     fn create(&self, name: &str, perform: &Perform) -> Result<String> {
         let hub = &self.hub;
         let is_new = hub.locate(name)? == 0 && hub.root.shard.current().by_name(name).is_err();

@@ -1,12 +1,13 @@
-//! Feeds over the collections of several groups. They have the same order and the same cursors as in one group: by commit time,
-//! then by collection and sequence number.
+//! Feeds over the collections of several groups. They have the same order and the same cursors as in one group: by
+//! commit time, then by collection and sequence number.
 //!
-//! The clocks of the groups differ, so a group could still commit a record with a time that the feed has passed. To prevent this, the
-//! feed works in rounds. It takes the newest commit time of all its groups, and each group that is behind logs an empty entry with this
-//! time. All later commits of the group get later times, under every leader. So the events up to this time are complete.
+//! The clocks of the groups differ, so a group could still commit a record with a time that the feed has passed. To
+//! prevent this, the feed works in rounds. It takes the newest commit time of all its groups, and each group that is
+//! behind logs an empty entry with this time. All later commits of the group get later times, under every leader. So
+//! the events up to this time are complete.
 //!
-//! A group refuses a time that is far ahead of its clock (`shard/placement/carried.rs`). The feed then fails, until the clocks have
-//! caught up.
+//! A group refuses a time that is far ahead of its clock (`shard/placement/carried.rs`). The feed then fails, until
+//! the clocks have caught up.
 //!
 //! A collection keeps its times when it moves, so a cursor stays valid.
 
@@ -32,12 +33,13 @@ use crate::shard::placement::directory::Directory;
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
 messages! {
-    /// Returns the time of the newest entry. If it `is_whole`, this includes all parts of acknowledged transactions.
+    /// Returns the time of the newest entry. If `is_whole` is set, this includes all parts of acknowledged
+    /// transactions.
     struct LastTime { is_whole: bool, }
-    /// Lets no later commit have a time up to `until_us`. Returns the first events after `after` up to this time, and whether there are
-    /// more.
+    /// Lets no later commit have a time up to `until_us`. Returns the first events after `after` up to this time, and
+    /// whether there are more.
     struct Events { prefix: String, after: Mark, until_us: i64, }
-    /// Returns the mark of a cursor if it belongs to a collection of this group.
+    /// Returns the feed position of a cursor if it belongs to a collection of this group.
     struct CheckCursor { cursor: String, }
 }
 
@@ -115,7 +117,7 @@ impl Hub {
 pub struct PrefixFeed {
     hub: Arc<Hub>,
     prefix: String,
-    /// All events up to this mark were fetched.
+    /// All events up to this position were fetched.
     after: Mark,
     /// Fetched events that were not returned yet.
     ready: VecDeque<Event>,

@@ -1,4 +1,4 @@
-//! Operations on the whole database: each group answers for its own collections, and the answers are combined.
+//! Operations on the whole database: each group answers for its own collections, and the responses are combined.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +32,7 @@ use crate::shard::sessions::TransactionStats;
 use crate::sorting::ColdSort;
 
 messages! {
-    /// Executes an operation whose rights were checked. Returns its answer as JSON.
+    /// Executes an operation whose rights were checked. Returns its response as JSON.
     struct Perform { path: String, arguments: Document, actor: Option<String>, can_repeat: bool, }
     /// Describes the first collections after the name `last`, as JSON. Also returns whether there are more.
     struct List { prefix: String, last: Option<String>, }
@@ -152,7 +152,7 @@ impl Iterator for CollectionLister {
     }
 }
 
-/// An operation that all groups execute. Its methods combine their answers, as JSON.
+/// An operation that all groups execute. Its methods combine their responses, as JSON.
 pub(super) struct ScatterGather<'a> {
     pub hub: &'a Arc<Hub>,
     pub perform: &'a Perform,
@@ -161,7 +161,7 @@ pub(super) struct ScatterGather<'a> {
 }
 
 impl ScatterGather<'_> {
-    /// Returns the answer of the leader of group 0, to which `add` has added those of the other groups.
+    /// Returns the response of the leader of group 0, to which `add` has added those of the other groups.
     pub fn sum<A: Serialize + DeserializeOwned>(&self, add: fn(&mut A, &A)) -> Result<String> {
         let parts = self.scatter(self.perform)?;
         let (root, others) = parts.split_first().expect("group 0 is among them");
@@ -243,8 +243,8 @@ impl ScatterGather<'_> {
         to_json(&whole)
     }
 
-    /// Executes the operation with other arguments in all groups. The groups do not know the rights of the caller, so the
-    /// arguments must contain them.
+    /// Executes the operation with other arguments in all groups. The groups do not know the rights of the caller, so
+    /// the arguments must contain them.
     fn scatter_with(&self, arguments: &impl Operation) -> Result<Vec<String>> {
         let arguments = Document::from_serialize(arguments)?;
         self.scatter(&Perform { arguments, ..self.perform.clone() })
@@ -255,15 +255,15 @@ impl ScatterGather<'_> {
     }
 }
 
-/// Reads the answer of a group, whose leader may run an earlier build.
+/// Reads the response of a group, whose leader may run an earlier build.
 fn answer_of<A: Answer>(json: &str) -> Result<A> {
     let mut answer: A = from_json(json)?;
     answer.complete();
     Ok(answer)
 }
 
-/// Returns the statistics of the replicas of one node, of which the first is that of group 0. Leaves out replicas that were
-/// closed meanwhile.
+/// Returns the statistics of the replicas of one node, of which the first is that of group 0. Leaves out replicas that
+/// were closed meanwhile.
 pub fn stats_of_node(replicas: &[Db]) -> Result<DatabaseStats> {
     let (root, others) = replicas.split_first().expect("every node has group 0");
     let mut whole = root.database().stats()?;
@@ -273,7 +273,8 @@ pub fn stats_of_node(replicas: &[Db]) -> Result<DatabaseStats> {
     Ok(whole)
 }
 
-/// Adds the figures that each group has for itself. The other figures belong to a node, and stay those of `whole`.
+/// Adds the statistics that each group has for itself. The other statistics belong to a node, and stay those of
+/// `total`.
 pub fn add_stats(whole: &mut DatabaseStats, part: &DatabaseStats) {
     whole.collections += part.collections;
     whole.applied += part.applied;

@@ -1,4 +1,4 @@
-//! Operations on the whole database. Each group answers for its own collections, and the answers are combined.
+//! Operations on the whole database. Each group answers for its own collections, and the responses are combined.
 
 pub(super) mod administrator;
 pub(super) mod archive;

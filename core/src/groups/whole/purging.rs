@@ -1,4 +1,5 @@
-//! Purges dropped collections by name. The directory forgets the group of a dropped collection, so all groups are asked.
+//! Purges dropped collections by name. The directory forgets the group of a dropped collection, so all groups are
+//! asked.
 
 use std::sync::Arc;
 use std::time::Duration;

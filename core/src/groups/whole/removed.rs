@@ -16,7 +16,8 @@ use crate::shard::placement::departed::has_no_trace_of;
 const REMOVED_WITHIN: Duration = Duration::from_secs(4);
 
 messages! {
-    /// Whether this node has removed all documents that `group` has erased from `collections` up to the entry `applied`.
+    /// Whether this node has removed all documents that `group` has erased from `collections` up to the entry
+    /// `applied`.
     struct HasRemoved { group: u32, applied: u64, collections: Vec<[u8; 16]>, }
 }
 
@@ -53,7 +54,8 @@ impl Call for HasRemoved {
 }
 
 impl Hub {
-    /// Whether this node may have the folder of a replica that has left its group, for example while the node was gone.
+    /// Whether this node may have the folder of a replica that has left its group, for example while the node was
+    /// gone.
     fn has_former_replica(&self) -> bool {
         let directory = self.directory();
         let vfs = &*self.root.shard.env.host.vfs;

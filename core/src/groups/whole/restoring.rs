@@ -1,11 +1,12 @@
-//! Restores the further groups of a cluster whose group 0 was restored with them listed as awaited (`database/backup/spread.rs`).
+//! Restores the further groups of a cluster whose group 0 was restored and lists them as pending
+//! (`database/backup/spread.rs`).
 //!
 //! ```text
 //!   enough nodes run ──▶ the directory names one replica ──▶ its node restores the group ──▶ the directory ends the wait
 //! ```
 //!
-//! The replica starts only after the last step. So until then the group has accepted no write, and another node can begin again. The
-//! other replicas are added afterwards, and copy the first one as in any new group.
+//! The replica starts only after the last step. So until then the group has accepted no write, and another node can
+//! begin again. The other replicas are added afterwards, and copy the first one as in any new group.
 
 use std::sync::Arc;
 
@@ -70,8 +71,8 @@ impl Hub {
 }
 
 impl ReplicaFolder {
-    /// Restores an awaited group into this folder, as its first replica `id`, and passes the report to `note`. Does nothing for other
-    /// groups. Must succeed before the replica is prepared.
+    /// Restores a pending group into this folder, as its first replica `id`, and passes the report to `on_report`.
+    /// Does nothing for other groups. Must succeed before the replica is prepared.
     pub fn restore(
         &self,
         hub: &Arc<Hub>,

@@ -1,5 +1,5 @@
-//! The calls of a direct backup (`database/backup/direct`). Blocks go from the leader of each group to the bucket. Only the names of
-//! their objects return to the node that makes the backup.
+//! The calls of a direct backup (`database/backup/direct`). Blocks go from the leader of each group to the bucket.
+//! Only the names of their objects return to the node that makes the backup.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,8 +16,8 @@ use crate::groups::messages::hub::{Hub, LEADER_WITHIN, is_unknown};
 messages! {
     /// Compares logs with their states in the last backup.
     struct CompareLogs { growths: Vec<Growth>, }
-    /// Stores pieces for the first gaps in the bucket at `address`. Also returns why the bucket did not answer. As an error, this
-    /// would look like a lost leader.
+    /// Stores pieces for the first gaps in the bucket at `address`. Also returns why the bucket did not answer. As an
+    /// error, this would look like a lost leader.
     struct SendPieces { address: String, packer: Packer, gaps: Vec<Gap>, }
     /// The same with copies of archived segments instead of references.
     struct SendCopies { pieces: SendPieces, }

@@ -1,5 +1,5 @@
-//! The data of tenants in all groups. Each node asks the leaders every two seconds, so a tenant can exceed its limits by the writes of
-//! this time.
+//! The storage usage of tenants in all groups. Each node asks the leaders every two seconds, so a tenant can exceed
+//! its limits by the writes of this time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ impl Call for Usages {
     }
 }
 
-/// The last answer of each group, by tenant.
+/// The last response of each group, by tenant.
 #[derive(Default)]
 pub struct UsageCache(Mutex<BTreeMap<u32, BTreeMap<String, Usage>>>);
 
@@ -44,7 +44,8 @@ impl UsageCache {
 }
 
 impl Hub {
-    /// Asks all groups for the data of the tenants. If a group does not answer, its last answer stays, and this returns the error.
+    /// Asks all groups for the data of the tenants. If a group does not answer, its last response stays, and this
+    /// returns the error.
     pub fn count_tenants(self: &Arc<Self>, registry: &Registry) -> Result<()> {
         let table = registry.table()?;
         let tenants = table

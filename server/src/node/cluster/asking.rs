@@ -20,7 +20,7 @@ use tonic::{Response, Status};
 pub enum Question {
     /// List nodes and problems.
     Status,
-    /// Transfer the lead to this node, or to any other.
+    /// Transfer the leadership to this node, or to any other.
     TransferLead(Option<u64>),
     /// Prepare the node that receives the request for maintenance.
     Drain,
@@ -31,7 +31,7 @@ pub enum Question {
 /// A request to the operator interface that concerns groups.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Order {
-    /// List the groups, with the place of this collection.
+    /// List the groups, with the placement of this collection.
     Show(Option<String>),
     /// Add groups.
     Add(AddGroupsRequest),
@@ -46,17 +46,17 @@ pub enum Order {
 type Client = ClusterClient<InterceptedService<Channel, Credentials>>;
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
-/// A node without an answer for this long is not counted for a majority.
+/// A node without a response for this long is not counted for a majority.
 const SILENT_MS: u64 = 3_000;
 /// Time limit for a status, which a node answers from memory.
 const STATUS_WITHIN: Duration = Duration::from_secs(5);
 
-/// Sends `question` to the first of `urls` that can be reached. They are separated by commas.
+/// Sends `request` to the first of `urls` that can be reached. They are separated by commas.
 pub fn ask(urls: &str, question: Question) -> Result<StatusResponse> {
     ask_as(urls, question, &ConnectOptions::new())
 }
 
-/// [`ask`] with the token and the authority of `options`.
+/// [`send_node_request`] with the token and the authority of `options`.
 pub fn ask_as(urls: &str, question: Question, options: &ConnectOptions) -> Result<StatusResponse> {
     let within = if question == Question::Status { STATUS_WITHIN } else { ANSWER_WITHIN };
     ask_first(urls, options, within, async |mut client| match question {
@@ -69,7 +69,7 @@ pub fn ask_as(urls: &str, question: Question, options: &ConnectOptions) -> Resul
     })
 }
 
-/// Sends `order` to the first of `urls` that can be reached. Returns the state of the groups after it.
+/// Sends `group_request` to the first of `urls` that can be reached. Returns the state of the groups after it.
 pub fn order(urls: &str, order: &Order, options: &ConnectOptions) -> Result<GroupsResponse> {
     ask_first(urls, options, ANSWER_WITHIN, async |mut client| match order.clone() {
         Order::Show(collection) => client.groups(GroupsRequest { collection }).await,
@@ -109,7 +109,7 @@ fn ask_first<T>(
             Ok(answer) => return Ok(answer),
             Err(status) => status,
         };
-        // The answer of a node explains more than a failed connection to the next one.
+        // The response of a node explains more than a failed connection to the next one.
         let is_answer = std::error::Error::source(&status).is_none();
         if is_answer || !has_answer {
             refusal = error_of(&url, &status);
@@ -132,7 +132,7 @@ pub fn full_status(urls: &str, options: &ConnectOptions) -> Result<StatusRespons
     let Some(url) = leader.map(|leader| format!("{scheme}://{}", leader.client_address)) else {
         return Ok(status);
     };
-    // Without an answer of the leader, the status is that of the first node.
+    // Without a response of the leader, the status is that of the first node.
     if let Ok(known) = ask_as(&url, Question::Status, options) {
         // A node that has just been removed does not know it yet.
         let lists_it = |nodes: &[NodeStatus]| nodes.iter().any(|node| node.node == status.node);
@@ -158,8 +158,8 @@ pub enum Others {
     Silent(Vec<String>),
 }
 
-/// Asks the other members of a stopped node, at `urls`, whether the cluster of this node still has a majority. `is_related` recognises the cluster of the node, or a newer one that continues it, by the
-/// id in its status.
+/// Asks the other members of a stopped node, at `urls`, whether the cluster of this node still has a majority.
+/// `is_related` recognises the cluster of the node, or a newer one that continues it, by the id in its status.
 pub fn running_cluster(
     is_related: impl Fn(&[u8]) -> bool,
     urls: &[String],

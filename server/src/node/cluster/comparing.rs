@@ -1,5 +1,5 @@
 //! Compares the ledgers of this node with those of the others while it runs. A node that differs from a majority has
-//! damaged or wrong data, so it stops. The answers also contain the conditions of the other nodes.
+//! damaged or wrong data, so it stops. The responses also contain the health of the other nodes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -38,7 +38,7 @@ impl Differing {
     }
 }
 
-/// Compares until the node ends, and keeps the `conditions` of the other nodes up to date. If this node differs from a
+/// Compares until the node ends, and keeps `peer_health` up to date. If this node differs from a
 /// majority, its database is stopped.
 pub async fn compare(
     database: Arc<Database>,
@@ -72,7 +72,7 @@ pub async fn compare(
                 compared.get(&end.collection) != Some(&end.end)
             };
             let due: Vec<_> = own.iter().filter(is_new).cloned().collect();
-            // Without new blocks, the request only asks for the condition of the node.
+            // Without new blocks, the request only asks for the health of the node.
             let sent_us = clock.wall_us();
             // Nodes that do not answer are reported elsewhere.
             let Ok(answer) = peer.compare(due.clone()).await else { continue };

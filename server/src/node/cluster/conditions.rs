@@ -1,8 +1,9 @@
-//! Finds problems in the conditions of the nodes, such as wrong clocks. A node reports its condition when another node
-//! compares the ledgers (`comparing.rs`).
+//! Finds problems in the health reports of the nodes, such as wrong clocks. A node reports its health when another
+//! node compares the ledgers (`divergence_check.rs`).
 //!
-//! A node with a wrong clock can still be elected, because an election must not depend on clocks. It is not given the lead of
-//! further groups, destroys records only by the time of the majority, and its commit times follow the majority if they differ by more than a minute.
+//! A node with a wrong clock can still be elected, because an election must not depend on clocks. It is not given the
+//! leadership of further groups, destroys records only by the time of the majority, and its commit times follow the
+//! majority if they differ by more than a minute.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,15 +13,15 @@ use blockdb::hosting::span;
 use blockdb_proto::cluster::NodeReport;
 
 /// Larger differences between clocks are a problem. Synchronised clocks differ by milliseconds. The limit is far above
-/// the error of a measurement, which is half of [`EXCHANGE_US_MAX`] at most.
+/// the error of a measurement, which is half of [`ROUND_TRIP_US_MAX`] at most.
 const CLOCKS_APART_MS_MAX: i64 = 5_000;
-/// The clock of a node is not measured if its answer takes longer, because the result would be too inexact.
+/// The clock of a node is not measured if its response takes longer, because the result would be too inexact.
 const EXCHANGE_US_MAX: i64 = 1_000_000;
 
-/// The last known conditions of the other nodes.
+/// The last known health of the other nodes.
 pub type Conditions = Arc<ArcSwap<BTreeMap<u64, Condition>>>;
 
-/// The condition of a node.
+/// The health of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Condition {
     /// By how much the clock of the node is ahead of the clock of this one. `None` if it was not measured.
@@ -36,13 +37,13 @@ pub struct Condition {
 }
 
 impl Condition {
-    /// The condition of this node.
+    /// The health of this node.
     pub fn own(is_drained: bool, problems: Vec<String>) -> Self {
         let version = env!("CARGO_PKG_VERSION").to_owned();
         Condition { ahead_ms: Some(0), is_drained, version, problems, protections: String::new() }
     }
 
-    /// The condition that another node has reported. The request was sent at `sent_us` and answered at `received_us`,
+    /// The health that another node has reported. The request was sent at `sent_us` and answered at `received_us`,
     /// according to the clock of this node.
     pub fn reported(report: NodeReport, sent_us: i64, received_us: i64) -> Self {
         let took_us = received_us - sent_us;
@@ -55,7 +56,8 @@ impl Condition {
     }
 }
 
-/// Returns the problems of nodes in these conditions, each with a solution. `leader` is the number of the leader.
+/// Returns the problems that the health of the nodes shows, each with a solution. `leader` is the number of the
+/// leader.
 pub fn problems(conditions: &BTreeMap<u64, Condition>, leader: u64) -> Vec<String> {
     let mut problems = clock_problems(conditions, leader);
     let drained = conditions.iter().filter(|(_, condition)| condition.is_drained);
@@ -87,7 +89,8 @@ fn clocks(conditions: &BTreeMap<u64, Condition>) -> impl Iterator<Item = (u64, i
     conditions.iter().filter_map(|(node, it)| Some((*node, it.ahead_ms?)))
 }
 
-/// The two clocks in the middle, which belong to the majority if there is one. They are the same if the number of clocks is odd.
+/// The two clocks in the middle, which belong to the majority if there is one. They are the same if the number of
+/// clocks is odd.
 fn middle_ms(conditions: &BTreeMap<u64, Condition>) -> Option<(i64, i64)> {
     let mut sorted: Vec<i64> = clocks(conditions).map(|(_, ahead_ms)| ahead_ms).collect();
     sorted.sort_unstable();
@@ -138,7 +141,7 @@ mod tests {
 
     const NOW_US: i64 = 1_790_000_000_000_000;
 
-    /// The conditions of nodes 1, 2 and so on, whose clocks are ahead of one clock by these times.
+    /// The health of nodes 1, 2 and so on, whose clocks are ahead of one clock by these times.
     fn with_clocks(ahead_ms: &[i64]) -> BTreeMap<u64, Condition> {
         let condition =
             |ahead_ms: &i64| Condition { ahead_ms: Some(*ahead_ms), ..Condition::default() };

@@ -15,7 +15,7 @@ use crate::beat;
 
 /// Interval of the checks.
 const EVERY: Duration = Duration::from_secs(1);
-/// A leader that does not confirm its lead within this time has no majority.
+/// A leader that does not confirm its leadership within this time has no majority.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 /// An election takes about two seconds. Until then nothing is wrong.
 const ELECTION: Duration = Duration::from_secs(4);
@@ -23,7 +23,7 @@ const ELECTION: Duration = Duration::from_secs(4);
 /// When a node last had contact with a leader that has a majority.
 #[derive(Clone, Debug)]
 pub struct Contact {
-    /// Only the task `keep` writes it. Requests and health checks read it.
+    /// Only the task `monitor` writes it. Requests and health checks read it.
     last: Arc<Mutex<Last>>,
     /// Why this node does not belong to the cluster any more.
     ended: Arc<OnceLock<String>>,
@@ -62,13 +62,13 @@ impl Contact {
         !last.took.is_zero() && last.at.elapsed() <= ELECTION
     }
 
-    /// Notes that this node does not belong to the cluster any more. Returns false if this was known.
+    /// Records that this node does not belong to the cluster any more. Returns false if this was known.
     pub fn end(&self, reason: &Error) -> bool {
         self.ended.set(reason.detail().to_owned()).is_ok()
     }
 
-    /// The error for all requests for data, if this node does not belong to the cluster any more. With this code, clients
-    /// try another node.
+    /// The error for all requests for data, if this node does not belong to the cluster any more. With this code,
+    /// clients try another node.
     pub fn ended(&self) -> Option<Error> {
         self.ended.get().map(|reason| Error::new(Code::Unavailable, reason))
     }

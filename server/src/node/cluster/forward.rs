@@ -122,7 +122,7 @@ fn is_of_node(path: &str) -> bool {
     })
 }
 
-/// Answers `request` with `answer` if this node may do so, and forwards it to the leader otherwise. A header of the
+/// Answers `request` with `handler` if this node may do so, and forwards it to the leader otherwise. A header of the
 /// response states the newest log entry whose effects it may show.
 pub async fn serve<F: Future<Output = Response<Body>>>(
     cluster: &Cluster,
@@ -152,7 +152,7 @@ pub async fn serve<F: Future<Output = Response<Body>>>(
     response
 }
 
-/// Like [`by_leader`] for group 0, whose leader also answers operators.
+/// Like [`serve_on_leader`] for group 0, whose leader also answers operators.
 pub async fn by_root<F: Future<Output = Response<Body>>>(
     cluster: &Cluster,
     protocol: Protocol,
@@ -165,7 +165,7 @@ pub async fn by_root<F: Future<Output = Response<Body>>>(
     }
 }
 
-/// Answers `request` with `answer` if this node leads, and forwards it otherwise.
+/// Answers `request` with `handler` if this node leads, and forwards it otherwise.
 pub async fn by_leader<F: Future<Output = Response<Body>>>(
     cluster: &Cluster,
     protocol: Protocol,
@@ -176,11 +176,11 @@ pub async fn by_leader<F: Future<Output = Response<Body>>>(
     match cluster.leader().await {
         Err(error) => refuse(protocol, &error),
         Ok(Leader::Own(permit)) => {
-            // A client may have read newer data from another node. The answer must not be older.
+            // A client may have read newer data from another node. The response must not be older.
             if let Err(error) = cluster.rounds.catch_up().await {
                 return refuse(protocol, &error);
             }
-            // The operator may have asked this node to transfer the lead.
+            // The operator may have asked this node to transfer the leadership.
             let is_operation = request.uri().path().starts_with(OPERATIONS);
             let (response, written) = agreed::during(answer(request)).await;
             // A failure contains no data. After a write without a majority, it reports an unknown outcome.
@@ -213,8 +213,8 @@ pub async fn by_leader<F: Future<Output = Response<Body>>>(
     }
 }
 
-/// Answers a request to remove a node. If this node leads and is the one to remove, it hands over the lead and refuses
-/// the request. Then the request is forwarded to the new leader.
+/// Answers a request to remove a node. If this node leads and is the one to remove, it hands over the leadership and
+/// refuses the request. Then the request is forwarded to the new leader.
 async fn removal<F: Future<Output = Response<Body>>>(
     cluster: &Cluster,
     protocol: Protocol,
@@ -245,7 +245,8 @@ pub async fn buffered(request: Request<Body>, bytes_max: usize) -> Result<Reques
     Ok(Request::from_parts(parts, to_bytes(body, bytes_max).await.map_err(body_incomplete)?))
 }
 
-/// Converts the headers of a request for a new HTTP/2 connection. Also returns whether its body is short enough to be kept.
+/// Converts the headers of a request for a new HTTP/2 connection. Also returns whether its body is short enough to be
+/// kept.
 fn prepare(cluster: &Cluster, parts: &mut Parts, body: &Body) -> bool {
     for name in [CONNECTION, UPGRADE, TRANSFER_ENCODING, HOST, TE] {
         parts.headers.remove(name);
@@ -262,7 +263,8 @@ fn prepare(cluster: &Cluster, parts: &mut Parts, body: &Body) -> bool {
     body.is_end_stream() || length.is_some_and(|bytes: u64| bytes <= HELD_BYTES_MAX)
 }
 
-/// Sends a prepared request to the node at `address`. Fails with `not_leader` if the request did not arrive, or if repeating it is harmless.
+/// Sends a prepared request to the node at `address`. Fails with `not_leader` if the request did not arrive, or if
+/// repeating it is harmless.
 async fn send(
     cluster: &Cluster,
     address: &str,

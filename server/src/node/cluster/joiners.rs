@@ -1,5 +1,5 @@
-//! New nodes that have not finished their first copy of the data. It is normal that they do not answer the leader yet, so
-//! this is neither logged nor a reason for an alert.
+//! New nodes that have not finished their first copy of the data. It is normal that they do not answer the leader yet,
+//! so this is neither logged nor a reason for an alert.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,8 +11,8 @@ use blockdb::hosting::node::raft::{Node, TypeConfig};
 use blockdb_proto::cluster::StatusResponse;
 use tokio::time::Instant;
 
-/// How long a new node may take, in addition to a copy from this node. It can copy from another one, and then verifies all
-/// hashes.
+/// How long a new node may take, in addition to a copy from this node. It can copy from another one, and then verifies
+/// all hashes.
 const WITHIN: Duration = Duration::from_secs(600);
 
 /// The learners that this node knows. Clones share their state.
@@ -20,7 +20,7 @@ const WITHIN: Duration = Duration::from_secs(600);
 pub struct Joiners {
     /// When each learner was first seen, or last received data.
     seen: Arc<Mutex<BTreeMap<NodeId, Instant>>>,
-    /// The notes of this node, which list the receivers of its data.
+    /// The state of the peer service, which lists the nodes that are copying the data of this one.
     notes: Arc<Notes>,
 }
 
@@ -29,7 +29,7 @@ impl Joiners {
         Joiners { seen: Arc::default(), notes }
     }
 
-    /// The status of the cluster according to the node `own`, without the problems of joining nodes.
+    /// The status of the cluster according to the node `identity`, without the problems of joining nodes.
     pub fn status(&self, node: &Node<TypeConfig>, own: Identity) -> StatusResponse {
         let voters = members::voters(node);
         let others = members::others_of(node, own.node).into_keys();

@@ -15,7 +15,7 @@ use tonic::{Request, Status, Streaming};
 
 /// Time limit for finding a node that accepts the new one.
 const SEEDS_WITHIN: Duration = Duration::from_secs(60);
-/// Time limit for an answer of a node that adds the new one. The leader waits until the others have confirmed this.
+/// Time limit for a response of a node that adds the new one. The leader waits until the others have confirmed this.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 /// Time limit for each piece of a copy. Before the first one, the other node ends its blocks and syncs its ledgers.
 const PIECE_WITHIN: Duration = Duration::from_secs(60);
@@ -50,9 +50,9 @@ fn is_final(status: &Status) -> bool {
     [InvalidArgument, PermissionDenied, Unauthenticated].contains(&status.code())
 }
 
-/// Joins the cluster that one of `seeds`, peer addresses of its nodes, belongs to: gets a number, and copies everything
-/// into the folder `dir`. Without a certificate, the node needs the `credentials` of an administrator, unless the cluster
-/// does not authenticate.
+/// Joins the cluster that one of `seeds`, peer addresses of its nodes, belongs to: gets a number, and copies
+/// everything into the folder `dir`. Without a certificate, the node needs the `credentials` of an administrator,
+/// unless the cluster does not authenticate.
 pub async fn join(
     dir: &Path,
     options: &Options,

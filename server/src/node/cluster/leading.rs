@@ -1,5 +1,5 @@
-//! Connects the engine of a follower to the leader. Also takes the lead for a node that prefers it, and keeps a drained
-//! node from leading.
+//! Connects the engine of a follower to the leader. Also takes the leadership for a node that prefers it, and keeps a
+//! drained node from leading.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,16 +18,16 @@ use super::contact::Contact;
 use crate::beat;
 use crate::tasks::spawn_on;
 
-/// How often a node checks whether it should take or give up the lead.
+/// How often a node checks whether it should take or give up the leadership.
 const LOOK: Duration = Duration::from_secs(2);
 
-/// Connects this node to the others.
+/// Sends the requests of this node to the leader of its group.
 #[derive(Clone)]
 pub struct Way {
     identity: Identity,
     node: Node<TypeConfig>,
     peers: Peers,
-    /// The log with the votes of this node, and whether they are complete.
+    /// The log with the votes of this node, and the gate that knows whether the node may have forgotten one.
     votes: (RaftLog, Arc<Probation>),
     runtime: Handle,
 }
@@ -57,7 +57,7 @@ impl Way {
         Ok((number, self.peers.peer(number, &member)))
     }
 
-    /// The connection to the leader. Uses the one in `known` again while the same node leads.
+    /// The connection to the leader. Uses the one in `cached` again while the same node leads.
     fn known_leader<'k>(&self, known: &'k mut Option<(u64, Peer)>) -> Result<&'k mut Peer> {
         let leader = members::leader(&self.node).map(|(number, _)| number);
         let (_, peer) = match known.take().filter(|(last, _)| Some(*last) == leader) {
@@ -72,7 +72,7 @@ impl Way {
         probation.support(self.identity.node, log)
     }
 
-    /// Asks the leader for its newest entry, over the connection in `known` if it fits.
+    /// Asks the leader for its newest entry, over the connection in `cached` if it fits.
     pub async fn latest(&self, known: &mut Option<(u64, Peer)>) -> Result<u64> {
         self.known_leader(known)?.latest(self.support()).await
     }
@@ -89,7 +89,7 @@ impl Way {
         rounds.keep_lease(ask).await;
     }
 
-    /// Blocks until `answer` is ready. Works on every thread, including those of the runtime.
+    /// Blocks until `future` is ready. Works on every thread, including those of the runtime.
     fn wait<T: Send + 'static>(
         &self,
         answer: impl Future<Output = Result<T>> + Send + 'static,
@@ -100,7 +100,7 @@ impl Way {
         take.recv().map_err(|_| Error::new(Code::Unavailable, "the server is stopping"))?
     }
 
-    /// Takes the lead whenever another node has it and `may_lead` returns true.
+    /// Takes the leadership whenever another node has it and `may_lead` returns true.
     pub async fn prefer_lead(self, may_lead: impl Fn() -> bool) {
         loop {
             beat::next(LOOK).await;

@@ -1,4 +1,5 @@
-//! Light nodes: what operators see of them, and how one becomes a voter. They have no data of group 0, so they must copy it first.
+//! Light nodes: what operators see of them, and how one becomes a voter. They have no data of group 0, so they must
+//! copy it first.
 
 use std::sync::Arc;
 use std::time::Duration;

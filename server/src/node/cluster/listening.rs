@@ -32,12 +32,13 @@ use crate::transport::tls::{Peer, Port, Tls, check_node};
 const HANDSHAKE: Duration = Duration::from_secs(5);
 /// Pause after a failed accept, for example because the process has no free file descriptors.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
-/// Interval of pings, and time limit for their answers. The connection of a machine that has vanished is closed then. The
-/// limit is long, because on a slow link the pings wait for the data of a copy.
+/// Interval of pings, and time limit for their responses. The connection of a machine that has vanished is closed
+/// then. The limit is long, because on a slow link the pings wait for the data of a copy.
 const ALIVE: Duration = Duration::from_secs(60);
 /// Handshakes at the same time. Further connections are closed.
 const HANDSHAKES_MAX: usize = 64;
-/// Maximum size of an HTTP/2 frame. The leader makes a system call for each frame, and a usual batch fits into one of this size.
+/// Maximum size of an HTTP/2 frame. The leader makes a system call for each frame, and a usual batch fits into one of
+/// this size.
 const FRAME_BYTES_MAX: u32 = 128 << 10;
 
 /// The call of a new node.
@@ -95,8 +96,8 @@ pub async fn listen(own: &Member, is_safe: bool) -> Result<TcpListener> {
     })
 }
 
-/// Answers other nodes with the services until the future is dropped. That closes the port and all connections, so that no
-/// node reaches this one after it has stopped. New nodes are admitted by `access`.
+/// Answers other nodes with the services until the future is dropped. That closes the port and all connections, so
+/// that no node reaches this one after it has stopped. New nodes are admitted by `access`.
 pub async fn serve(
     listener: TcpListener,
     tls: Arc<Tls>,

@@ -1,9 +1,9 @@
-//! Runs a server as a node of a cluster. A majority of the nodes confirms every write. The leader answers all requests,
-//! except reads that state how new their data must be; every node can answer those.
+//! Runs a server as a node of a cluster. A majority of the nodes confirms every write. The leader answers all
+//! requests, except reads that state how new their data must be; every node can answer those.
 //!
 //! ```text
-//!   client ──▶ any node ──▶ leads? ── yes ──▶ the database ──▶ still leads? ──▶ answer
-//!                              └──── no ───▶ the leader's port, and its answer back
+//!   client ──▶ any node ──▶ leads? ── yes ──▶ the database ──▶ still leads? ──▶ response
+//!                              └──── no ───▶ the leader's port, and its response back
 //! ```
 
 mod admin;
@@ -74,7 +74,7 @@ pub(crate) use reading::{Wish, serve as read};
 /// Default address on which nodes listen for each other.
 pub const PEER_ADDRESS_DEFAULT: &str = "127.0.0.1:7421";
 const LOOK: Duration = Duration::from_millis(10);
-/// Time limit for transferring the lead when the node stops.
+/// Time limit for transferring the leadership when the node stops.
 const TRANSFER_WITHIN: Duration = Duration::from_secs(1);
 /// How long a request waits for the election of a leader.
 const LEADER_WITHIN: Duration = Duration::from_secs(8);
@@ -98,7 +98,7 @@ pub struct Cluster {
     log: RaftLog,
     /// This node's replica, which is the state machine of the group.
     database: Arc<Database>,
-    /// Confirms the lead for reads of all nodes.
+    /// Confirms the leadership for reads of all nodes.
     rounds: Arc<Rounds>,
     /// The thread of Raft, the services and the connections that all groups of this node share.
     common: Common,
@@ -112,13 +112,13 @@ pub struct Cluster {
     /// The newest entry that the leader has reported, and the ReadIndex requests that concurrent
     /// reads share.
     latest: reading::Latest,
-    /// Receives the requests to copy all data and restart. `Cluster::wanted` holds the lock while
+    /// Receives the requests to copy all data and restart. `ClusterNode::restart_request` holds the lock while
     /// it waits for one.
     wanted: Mutex<mpsc::Receiver<Wanted>>,
     /// The current certificates, for connections to other nodes.
     tls: Arc<Tls>,
     /// The nodes whose ledgers differed from those of this node at the last comparison. Only the
-    /// task `comparing::compare` writes it.
+    /// task `divergence_check::compare_ledgers_loop` writes it.
     differing: Differing,
     /// The clocks, versions and problems that the other nodes have reported. The same task replaces
     /// them after each round.
@@ -187,7 +187,8 @@ impl Cluster {
         self.protections().into_iter().map(|(node, report)| (node, report.shortfalls)).collect()
     }
 
-    /// [`Cluster::status`] without the problems that a node causes while it joins, and without protections, which have their own alert.
+    /// [`ClusterNode::status`] without the problems that a node causes while it joins, and without protections, which
+    /// have their own alert.
     pub fn lasting_status(&self) -> StatusResponse {
         self.with_problems(self.joiners.status(&self.node, self.identity))
     }
@@ -223,14 +224,14 @@ impl Cluster {
         status
     }
 
-    /// How many changes of the term were planned by a leader. Only differences count. A learner does not know which ones
-    /// were planned, so all count.
+    /// How many changes of the term were planned by a leader. Only differences count. A learner does not know which
+    /// ones were planned, so all count.
     pub fn planned_terms(&self) -> u64 {
         let is_voter = members::voters(&self.node).contains(&self.identity.node);
         if is_voter { self.notes.transfers() } else { self.status().term }
     }
 
-    /// The notes that this node shares with the others.
+    /// The state that is shared with the peer service, which reports it to other nodes.
     pub fn notes(&self) -> &Notes {
         &self.notes
     }
@@ -267,7 +268,7 @@ impl Cluster {
         forwarding
     }
 
-    /// Prepares this node for maintenance: it hands over the lead, and does not take it again until it restarts.
+    /// Prepares this node for maintenance: it hands over the leadership, and does not take it again until it restarts.
     pub async fn drain(&self) -> Result<()> {
         self.hand_over().await?;
         self.common.is_drained.store(true, Ordering::Relaxed);
@@ -275,7 +276,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Hands over the lead of this group, and takes no part in its elections any more.
+    /// Hands over the leadership of this group, and takes no part in its elections any more.
     pub(crate) async fn hand_over(&self) -> Result<()> {
         members::drain(&self.node).await
     }
@@ -302,7 +303,7 @@ impl Cluster {
         conditions::wrong_clocks(&conditions).map(|(node, _)| node).collect()
     }
 
-    /// Answers the calls between groups.
+    /// The service that handles the calls between groups.
     pub(crate) fn answering(&self) -> &Answering {
         &self.common.answering
     }
@@ -327,7 +328,7 @@ impl Cluster {
         }
     }
 
-    /// Notes that the thread of Raft runs several groups.
+    /// Records that the thread of Raft runs several groups.
     pub(crate) fn share_raft_thread(&self) {
         self.common.raft.share();
     }
@@ -374,7 +375,7 @@ impl Cluster {
     }
 
     /// Confirms that this node has led since it gave `permit`, so that data read between then and this call was the
-    /// newest. Concurrent calls share one question to the other nodes.
+    /// newest. Concurrent calls share one request to the other nodes.
     pub async fn confirm(&self, permit: Permit) -> Result<()> {
         self.rounds.confirm(permit).await
     }
@@ -387,10 +388,10 @@ impl Cluster {
         }
     }
 
-    /// Transfers the lead if this node has it, closes the connections of other nodes, and stops taking part.
+    /// Transfers the leadership if this node has it, closes the connections of other nodes, and stops taking part.
     pub async fn stop(&self) {
         if Hosted(&self.database).leads() && self.status().nodes.len() > 1 {
-            // All nodes may be stopping at the same time. Then no node can take the lead.
+            // All nodes may be stopping at the same time. Then no node can take the leadership.
             match timeout(TRANSFER_WITHIN, members::transfer(&self.node, 0)).await {
                 Ok(Ok(())) => tracing::info!("another node leads now"),
                 _ => tracing::warn!("the lead was not transferred; the other nodes elect a leader"),
@@ -401,8 +402,9 @@ impl Cluster {
         if self.node.shutdown().await.is_err() {
             tracing::warn!("the Raft tasks ended early");
         }
-        // This process may open the log again. A thread that still syncs old entries must not write to it then. Closing
-        // also stores which entries are committed, so that the next start can apply them without the other nodes.
+        // This process may open the log again. A thread that still syncs old entries must not write to it then.
+        // Closing also stores which entries are committed, so that the next start can apply them without the other
+        // nodes.
         let log = self.log.clone();
         let closed = spawn_blocking(move || log.close()).await;
         if let Ok(Err(error)) = closed {

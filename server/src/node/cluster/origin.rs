@@ -36,8 +36,8 @@ pub fn sign(identity: Identity, parts: &mut Parts) {
     }
 }
 
-/// Moves the address of the client from the headers of a forwarded request to its extensions. If no node has signed the
-/// headers, they are only removed.
+/// Moves the address of the client from the headers of a forwarded request to its extensions. If no node has signed
+/// the headers, they are only removed.
 pub fn read(identity: Identity, request: &mut Request<Body>) {
     let headers = request.headers_mut();
     let (Some(from), Some(signature)) = (headers.remove(FORWARDED), headers.remove(SIGNATURE))

@@ -1,8 +1,8 @@
 //! The thread that runs Raft and the connections between nodes.
 //!
 //! A write passes through a dozen short tasks on each node: connections, Raft, replication, and the state machine. On
-//! one thread, each of them starts the next one without a system call. On several threads, they would wake and wait for
-//! each other, which costs more processor time than their work.
+//! one thread, each of them starts the next one without a system call. On several threads, they would wake and wait
+//! for each other, which costs more processor time than their work.
 //!
 //! A follower also syncs its log on this thread, because it has nothing else to do until then. If the disk is slow or
 //! the entries are large, another thread syncs, so that the node still answers heartbeats and votes. Syncs of the
@@ -73,7 +73,7 @@ impl RaftThread {
         self.is_shared.store(true, Ordering::Relaxed);
     }
 
-    /// Runs `act` to its end. The connections that it opens and the tasks that it starts belong to this thread.
+    /// Runs `task` to its end. The connections that it opens and the tasks that it starts belong to this thread.
     pub async fn run<T: Send + 'static>(
         &self,
         act: impl AsyncFnOnce() -> Result<T> + Send + 'static,
@@ -94,7 +94,8 @@ impl RaftThread {
 
 impl Waiting for RaftThread {
     fn wait<F: Future<Output: Send> + Send>(&self, future: F) -> F::Output {
-        // Requests should write on other threads than those of the connections. If one does not, a panic here would stop the node.
+        // Requests should write on other threads than those of the connections. If one does not, a panic here would
+        // stop the node.
         tokio::task::block_in_place(|| self.handle.wait(future))
     }
 

@@ -73,14 +73,15 @@ impl Wish {
     }
 }
 
-/// The newest log entry, as far as this node knows it. Reads that allow old data use it without a question to the leader.
+/// The newest log entry, as far as this node knows it. Reads that allow old data use it without a request to the
+/// leader.
 #[derive(Default)]
 pub struct Latest {
     /// The entry, and a time at which it was the newest. The time is that of this node's clock.
     entry: std::sync::Mutex<Option<(Instant, u64)>>,
-    /// The questions to the leader, which concurrent reads share.
+    /// The requests to the leader, which concurrent reads share.
     round: SharedRound<u64>,
-    /// Used by the read that asks.
+    /// The number of the leader and the connection to it. The read that runs the round holds the lock.
     leader: Mutex<Option<(u64, Peer)>>,
 }
 
@@ -91,7 +92,7 @@ impl Latest {
         entry.filter(|(at, _)| earliest.is_none_or(|earliest| *at >= earliest)).map(|(_, it)| it)
     }
 
-    /// Notes the answer to a question that was asked at `at`.
+    /// Records the response to a request that was sent at `requested_at`.
     fn note(&self, at: Instant, newest: u64) {
         let mut entry = self.entry.lock().unwrap_or_else(PoisonError::into_inner);
         if entry.is_none_or(|(last, _)| last < at) {
@@ -108,7 +109,7 @@ pub async fn serve<F: Future<Output = Response<Body>>>(
     request: Request<Body>,
     answer: impl Fn(Request<Body>) -> F,
 ) -> Response<Body> {
-    // Only a follower keeps a copy of the request, because the answer of the leader is final.
+    // Only a follower keeps a copy of the request, because the response of the leader is final.
     let (mut request, copy) = match cluster.leads() {
         true => (request, None),
         false => match buffered(request, MESSAGE_BYTES_MAX).await {
@@ -132,14 +133,14 @@ pub async fn serve<F: Future<Output = Response<Body>>>(
     let permit = replica.permit();
     let reads_before = replica.reads_as_leader();
     let response = answer(request).await;
-    // The answer may be for a moment that only the leader knows completely.
+    // The response may be for a moment that only the leader knows completely.
     if replica.reads_as_leader() != reads_before
         && let Err(error) = async { cluster.confirm(permit?).await }.await
     {
         return refuse(protocol, &error);
     }
     let is_final = Outcome::of(protocol, &response) == Outcome::Ok || cluster.leads();
-    // Without a leader there is no better answer.
+    // Without a leader there is no better response.
     match copy.filter(|_| !is_final && members::leader(&cluster.node).is_some()) {
         Some(copy) => by_leader(cluster, protocol, copy.map(Body::from), answer).await,
         None => response,
@@ -167,7 +168,7 @@ impl Cluster {
         self.has_for(&Wish::NEWEST).await
     }
 
-    /// Waits until this node has the data that `wish` needs.
+    /// Waits until this node has the data that `consistency` needs.
     async fn has_for(&self, wish: &Wish) -> Result<()> {
         let mut needed = match wish.within {
             Some(within) => self.latest(within).await?,
@@ -179,7 +180,7 @@ impl Cluster {
         self.has_applied(needed).await
     }
 
-    /// Waits until this node has applied the entry `needed`.
+    /// Waits until this node has applied the entry `required_index`.
     async fn has_applied(&self, needed: u64) -> Result<()> {
         if self.applied() >= needed {
             return Ok(());
@@ -193,10 +194,10 @@ impl Cluster {
         }
     }
 
-    /// The newest entry whose effects a client may have seen, as of some time within the last `within`.
+    /// The newest entry whose effects a client may have seen, as of some time within the last `staleness_max`.
     async fn latest(&self, within: Duration) -> Result<u64> {
         let latest = &self.latest;
-        // A linearizable read needs a question that is asked after it began.
+        // A linearizable read needs a request that is sent after it began.
         if !within.is_zero()
             && let Some(entry) = latest.since(Instant::now().checked_sub(within))
         {
@@ -233,7 +234,7 @@ mod tests {
             [after(10), after(20), after(21)].map(|it| latest.since(it)),
             [Some(7), Some(7), None]
         );
-        // The answer to an earlier question arrives later.
+        // The response to an earlier request arrives later.
         latest.note(start, 5);
         assert_eq!(latest.since(None), Some(7));
     }

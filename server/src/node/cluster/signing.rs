@@ -1,5 +1,5 @@
-//! Signs the logs before a node stops, as a single server does when it closes its database. Only the leader can do this, so
-//! the other nodes ask it.
+//! Signs the logs before a node stops, as a single server does when it closes its database. Only the leader can do
+//! this, so the other nodes ask it.
 
 use std::time::Duration;
 
@@ -11,11 +11,11 @@ use tokio::time::{sleep, timeout};
 use super::{Cluster, LOOK};
 use crate::tasks::blocking;
 
-/// Time limit for the agreement, and for storing the signatures. All nodes may be stopping at the same time, and then too few
-/// are left for an agreement.
+/// Time limit for committing the signing entry, and for storing the signatures. All nodes may be stopping at the same
+/// time, and then too few are left for a majority.
 const WITHIN: Duration = Duration::from_secs(1);
-/// How long the leader waits for the other nodes to learn the result. Some of them may have stopped, and clients wait for
-/// the next leader meanwhile.
+/// How long the leader waits for the other nodes to learn the result. Some of them may have stopped, and clients wait
+/// for the next leader meanwhile.
 const ANNOUNCED_WITHIN: Duration = Duration::from_millis(250);
 
 impl Cluster {
@@ -28,7 +28,8 @@ impl Cluster {
         {
             tracing::debug!(%error, "not all nodes have confirmed the last signatures");
         }
-        // Also without an agreement: a leader that has just stopped has signed the logs before.
+        // Store the signatures even if the commit has failed: a leader that has just stopped has signed the logs
+        // before.
         let failure = match (within(WITHIN, self.store_notes()).await, agreed) {
             (Ok(0), _) => return,
             (Err(error), _) | (_, Err(error)) => error.to_string(),

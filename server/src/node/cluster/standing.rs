@@ -1,5 +1,5 @@
-//! Asks the other members what they know about this node: what it has promised to them before its start, and whether it
-//! still belongs to the cluster. A removed node gets no log entry about this, and other nodes reject its messages.
+//! Asks the other members what they know about this node: what it has promised to them before its start, and whether
+//! it still belongs to the cluster. A removed node gets no log entry about this, and other nodes reject its messages.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,12 +19,12 @@ use super::contact::Contact;
 use crate::beat;
 use crate::tasks::spawn_blocking;
 
-/// Interval of the questions. Each one goes to the next member.
+/// Interval of the requests. Each one goes to the next member.
 const EVERY: Duration = Duration::from_secs(1);
 /// How long a starting node waits until it has asked each member once.
 const ONCE_WITHIN: Duration = Duration::from_secs(2);
 
-/// The standing of this node among the others. Clones share their state.
+/// Checks with the other nodes that this node is still a member. Clones share their state.
 #[derive(Clone)]
 pub struct Standing {
     /// The cluster and the number of this node.
@@ -35,7 +35,7 @@ pub struct Standing {
     database: Arc<Database>,
     /// Creates the connections to the other members.
     peers: Peers,
-    /// Shared with the `Cluster`. Ending it makes all requests for data fail.
+    /// Shared with the `ClusterNode`. Ending it makes all requests for data fail.
     contact: Contact,
     /// Members whose address belongs to another cluster now, each with a message for operators. The other cluster may
     /// continue this one.
@@ -62,7 +62,7 @@ impl Standing {
         self.foreign.lock().values().cloned().collect()
     }
 
-    /// Notes that another cluster uses the address of the member `number`. Logs `problem` if it is new.
+    /// Records that another cluster uses the address of the member `node_id`. Logs `problem` if it is new.
     fn note_foreign(&self, number: NodeId, problem: String) {
         let before = self.foreign.lock().insert(number, problem.clone());
         // All groups of a node find the same problem, so only the first group logs it.
@@ -71,8 +71,8 @@ impl Standing {
         }
     }
 
-    /// Asks the member `number` what it knows about this node. Returns `None` if it does not answer, or if this node does
-    /// not belong to the cluster any more.
+    /// Asks the member `node_id` what it knows about this node. Returns `None` if it does not answer, or if this node
+    /// does not belong to the cluster any more.
     pub async fn ask(&self, number: NodeId) -> Option<Known> {
         let member = members::others_of(&self.node, self.identity.node).remove(&number)?;
         self.ask_at(number, member.peer_address(), &self.peers.peer(number, &member)).await
@@ -97,8 +97,8 @@ impl Standing {
         None
     }
 
-    /// Whether the cluster of this node still has a leader. Then a recovered node does not end it, and the operator has to
-    /// decide which of the two clusters continues.
+    /// Whether the cluster of this node still has a leader. Then a recovered node does not end it, and the operator
+    /// has to decide which of the two clusters continues.
     async fn is_led(&self) -> bool {
         if self.contact.is_present() {
             return true;
@@ -145,8 +145,8 @@ impl Standing {
 
     /// Ends the membership of this node for good. It answers no requests for data any more.
     async fn end(&self, ended: Ended) {
-        // Several members can report it at once. The process may end as soon as one of these calls has returned, so the
-        // others wait until the reason is stored.
+        // Several members can report it at once. The process may end as soon as one of these calls has returned, so
+        // the others wait until the reason is stored.
         let _turn = self.ending.lock().await;
         let hosted = Hosted(&self.database);
         let error = ended.error(self.identity.node, hosted.dir());

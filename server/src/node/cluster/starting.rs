@@ -1,4 +1,5 @@
-//! Starts a node in one group: Raft on the log of its folder, its service for the other nodes, and its background tasks.
+//! Starts a node in one group: Raft on the log of its folder, its service for the other nodes, and its background
+//! tasks.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -49,12 +50,12 @@ pub(super) struct Common {
     /// The `PeerService` of each running group. A group adds its own at its start, and removes it
     /// at its shutdown.
     pub services: Services,
-    /// Serves the requests that the `Hub` of another node sends.
+    /// Serves the requests that the `GroupRouter` of another node sends.
     pub answering: Answering,
-    /// Set by `Cluster::drain`, and not cleared before a restart. While it is set, each group of
+    /// Set by `ClusterNode::drain`, and not cleared before a restart. While it is set, each group of
     /// this node hands over its leadership as soon as it can.
     pub is_drained: Arc<AtomicBool>,
-    /// The connections that further groups share: those of the thread of Raft, and those of all other tasks.
+    /// The connections of the thread of Raft, which further groups share.
     raft_channels: Channels,
     /// The connections of the tasks outside of Raft, as opposed to `raft_channels`.
     other_channels: Channels,
@@ -64,9 +65,9 @@ pub(super) struct Common {
 
 impl Cluster {
     /// Starts the node of `database`. Without certificates in `tls` it listens on loopback addresses only, unless the
-    /// server is insecure. Returns when all entries that were applied before the restart are applied again. If the other
-    /// nodes have deleted some of them, or if the node has lost some that it has acknowledged, it must copy all data, and the
-    /// inner result is the missing entries. New nodes are admitted by `access`.
+    /// server is insecure. Returns when all entries that were applied before the restart are applied again. If the
+    /// other nodes have deleted some of them, or if the node has lost some that it has acknowledged, it must copy all
+    /// data, and the inner result is the missing entries. New nodes are admitted by `access`.
     pub async fn start(
         database: Arc<Database>,
         tls: Arc<Tls>,
@@ -128,8 +129,8 @@ impl Cluster {
         Ok(missing?.map_or(Ok(cluster), Err))
     }
 
-    /// Starts a replica of another group on this node. `election_ms` replaces the setting of the node. The caller must call
-    /// [`Cluster::catch_up`] before it uses the replica, and [`Cluster::stop`] at the end.
+    /// Starts a replica of another group on this node. `election_ms` replaces the setting of the node. The caller must
+    /// call [`ClusterNode::catch_up`] before it uses the replica, and [`ClusterNode::stop`] at the end.
     pub(crate) async fn begin_replica(
         &self,
         database: Arc<Database>,
@@ -306,7 +307,7 @@ impl Cluster {
     }
 }
 
-/// Asks the other members what this replica has promised to them. If it has lost entries, asks for a copy through `wanted`.
+/// Rejoins the replica to its group. If it has lost entries, requests a copy through `restart_sender`.
 async fn pass_probation(
     returning: Returning<TypeConfig>,
     standing: Standing,

@@ -1,4 +1,5 @@
-//! Asks all nodes what they can read, until the cluster has the level of this program (`shard/replica/level.rs` in the engine).
+//! Asks all nodes for their feature levels, until the cluster has the level of this program (`shard/replica/level.rs`
+//! in the engine).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use futures_util::future::join_all;
 use crate::beat;
 use crate::tasks::spawn_blocking;
 
-/// Time between two rounds of questions.
+/// Time between two rounds of requests.
 const EVERY: Duration = Duration::from_millis(500);
 
 /// Messages for operators about the nodes in `status` that are refused, or for which an upgrade waits.
@@ -24,7 +25,7 @@ pub fn problems(database: &Database, status: &StatusResponse) -> Vec<String> {
     LocalReplica(database).level_problems(&status.nodes.iter().map(|it| node_of(it.node)).collect())
 }
 
-/// The questions of a node in group 0.
+/// Collects the feature levels of the members of group 0, and raises the level of the cluster.
 pub struct Upgrading {
     own: NodeId,
     node: Node<TypeConfig>,

@@ -16,7 +16,7 @@ use super::Groups;
 const STEPS_MAX: usize = 1_000;
 
 impl Groups {
-    /// Returns the state of all groups, with the place of `collection`.
+    /// Returns the state of all groups, with the placement of `collection`.
     pub async fn status(&self, collection: Option<String>) -> Result<GroupsResponse> {
         let obstacles = self.obstacles.lock().clone();
         self.blocking(move |hub| {

@@ -1,5 +1,5 @@
-//! The background tasks of a node with further groups. Each repeats one function of `core/src/groups`. They are separate, so that a group
-//! which does not answer delays only the tasks that need it.
+//! The background tasks of a node with further groups. Each repeats one function of `core/src/groups`. They are
+//! separate, so that a group which does not answer delays only the tasks that need it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -99,8 +99,8 @@ async fn enlist(groups: &Groups) {
     }
 }
 
-/// Stops Linux from giving this process further pages of 2 MiB. Many threads open the replicas, and the allocator reserves space
-/// for each of them. With huge pages, all this space occupies memory: about 6 MiB per replica.
+/// Stops Linux from giving this process further pages of 2 MiB. Many threads open the replicas, and the allocator
+/// reserves space for each of them. With huge pages, all this space occupies memory: about 6 MiB per replica.
 fn avoid_huge_pages() {
     #[cfg(target_os = "linux")]
     {
@@ -113,7 +113,8 @@ fn avoid_huge_pages() {
     }
 }
 
-/// Notes the failure of a round. The next round tries again, and lasting causes are reported as problems of the cluster.
+/// Logs the failure of a round. The next round tries again, and lasting causes are reported as problems of the
+/// cluster.
 fn passing<T>(task: &str, round: Result<T>) -> Option<T> {
     round.inspect_err(|error| tracing::debug!(task, %error, "a task of the groups has failed")).ok()
 }
@@ -253,7 +254,7 @@ async fn count_tenants(groups: &Groups) {
     }
 }
 
-/// Notes when this node has had all changes of tokens.
+/// Records when this node has had all changes of tokens.
 async fn follow_tokens(groups: &Groups) {
     loop {
         let begun = Instant::now();

@@ -41,7 +41,7 @@ type Connected = (Weak<Hub>, Arc<ArcSwap<Shares>>);
 pub struct Answering {
     /// The cluster and the number of this node. Requests for another one are refused.
     identity: Identity,
-    /// Set once by `connect`. Requests fail with `not_leader` before that, and after the hub is
+    /// Set once by `connect`. Requests fail with `not_leader` before that, and after the router is
     /// dropped.
     node: Arc<OnceLock<Connected>>,
     /// The runtime of the server. Calls must not use the threads that sync the Raft logs, because they wait for them.
@@ -61,7 +61,7 @@ impl Answering {
         }
     }
 
-    /// Passes all further calls to `hub`. Those that a tenant has caused get its part of `shares`.
+    /// Passes all further calls to `router`. Those that a tenant has caused get its part of `shares`.
     pub fn connect(&self, hub: &Arc<Hub>, shares: Arc<ArcSwap<Shares>>) {
         self.node.get_or_init(|| (Arc::downgrade(hub), shares));
     }
@@ -116,8 +116,8 @@ type Cached = (Option<Arc<NodeCertificate>>, CallsClient<Channel>);
 pub struct Network {
     /// This node in group 0, which knows the addresses of all nodes.
     root: Arc<Cluster>,
-    /// Set by `Groups::start`. The reference is weak, because the groups own this network through
-    /// their hub.
+    /// Set by `GroupManager::start`. The reference is weak, because the groups own this network through
+    /// their router.
     groups: Arc<OnceLock<Weak<Groups>>>,
     /// One client for each node, replaced when the certificate changes. The lock is never held
     /// during a request.

@@ -1,14 +1,15 @@
-//! Runs the further groups of a node of a cluster. `core/src/groups` has their logic. This module gives it a network and threads, and
-//! sends each request of a client to the right group.
+//! Runs the further groups of a node of a cluster. `core/src/groups` has their logic. This module gives it a network
+//! and threads, and sends each request of a client to the right group.
 //!
 //! ```text
-//!   request ─▶ subject.rs ─▶ routing.rs ─┬─ one collection ──▶ the leader of its group: here, or on another node
+//!   request ─▶ target.rs ──▶ routing.rs ─┬─ one collection ──▶ the leader of its group: here, or on another node
 //!                                        ├─ a transaction ───▶ the node that has begun it
 //!                                        ├─ keys and tokens ─▶ the leader of group 0
 //!                                        └─ anything else ───▶ this node asks all groups
 //! ```
 //!
-//! While a cluster has only group 0, requests do not pass through this module, and it only watches the directory and the nodes.
+//! While a cluster has only group 0, requests do not pass through this module, and it only watches the directory and
+//! the nodes.
 
 mod admin;
 mod chores;
@@ -45,8 +46,11 @@ pub use routing::{Again, serve};
 /// A running replica of a group other than 0.
 #[derive(Debug)]
 pub struct Replica {
+    /// The Raft node of the replica, with its background tasks.
     cluster: Arc<Cluster>,
+    /// Serves the requests of clients for the collections of this group.
     app: App,
+    /// Has the logs of this group attested by outsiders, such as witnesses.
     attesting: Arc<Attesting>,
 }
 
@@ -150,7 +154,7 @@ impl Groups {
         self.exist().then(|| self.whole.db.clone())
     }
 
-    /// Hands over the lead of all further groups. The node must be drained already.
+    /// Hands over the leadership of all further groups. The node must be drained already.
     pub async fn drain(&self) -> Result<()> {
         let replicas = self.replicas.load_full();
         let drained = futures_util::future::join_all(
@@ -211,7 +215,7 @@ impl Groups {
         let _ = self.is_stopping.subscribe().wait_for(|is_stopping| *is_stopping).await;
     }
 
-    /// Runs `act` on a thread that may block.
+    /// Runs `task` on a thread that may block.
     async fn blocking<T: Send + 'static>(
         &self,
         act: impl FnOnce(&Arc<Hub>) -> Result<T> + Send + 'static,

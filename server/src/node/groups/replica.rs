@@ -1,6 +1,8 @@
-//! Runs one replica of a further group: prepares its folder, starts it, and stops it when the directory no longer lists it.
+//! Runs one replica of a further group: prepares its folder, starts it, and stops it when the directory no longer
+//! lists it.
 //!
-//! A failure concerns only this replica. It is reported as a problem of the cluster, and the replica starts again after a pause.
+//! A failure concerns only this replica. It is reported as a problem of the cluster, and the replica starts again
+//! after a pause.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,6 +45,7 @@ pub async fn run(groups: Arc<Groups>, group: u32, id: ReplicaId) {
     life.groups.failures.lock().remove(&group);
 }
 
+/// The task that runs the replica `id` of `group` on this node.
 struct Life {
     groups: Arc<Groups>,
     group: u32,

@@ -1,7 +1,8 @@
 //! Sends a request to the node and the group that can answer it.
 //!
-//! The node that a client has reached chooses by its own copy of the directory. If that was wrong, the other node refuses the request
-//! without any effect, and says so in a header. The first node then asks the leader of group 0 and tries again. Clients see none of this.
+//! The node that a client has reached chooses by its own copy of the directory. If that was wrong, the other node
+//! refuses the request without any effect, and says so in a header. The first node then asks the leader of group 0 and
+//! tries again. Clients see none of this.
 
 use std::time::Duration;
 
@@ -65,7 +66,7 @@ impl Again {
     }
 }
 
-/// Answers `request` with `answer` on this node, or lets another node answer it. The cluster has further groups.
+/// Answers `request` with `handler` on this node, or lets another node answer it. The cluster has further groups.
 pub async fn serve<F: Future<Output = Response<Body>>>(
     groups: &Groups,
     protocol: Protocol,

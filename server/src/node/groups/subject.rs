@@ -28,7 +28,8 @@ const HEAD_BYTES: usize = 5;
 pub enum Subject {
     /// Group 0, or nothing that exists.
     Root,
-    /// The names of collections, or tokens, roles and tenants. Group 0 has them, but other groups take part in changes.
+    /// The names of collections, or tokens, roles and tenants. Group 0 has them, but other groups take part in
+    /// changes.
     Names,
     /// The collections of all groups, or a new transaction.
     Whole,
@@ -39,7 +40,7 @@ pub enum Subject {
 }
 
 impl Subject {
-    /// The subject of a request that names no collection and no transaction.
+    /// The target of a request that names no collection and no transaction.
     fn of(scope: Scope) -> Subject {
         match scope {
             Scope::AllGroups => Subject::Whole,
@@ -57,7 +58,7 @@ pub struct Held {
 }
 
 impl Held {
-    /// Reads as much of a request as is needed to know its subject.
+    /// Reads as much of a request as is needed to know its target.
     pub async fn read(protocol: Protocol, request: Request<Body>) -> Result<(Subject, Held)> {
         let (parts, body) = request.into_parts();
         let ended = body_incomplete;

@@ -15,7 +15,7 @@ fn with_drift(length: Duration) -> Duration {
     length + length / 10
 }
 
-/// The group of a leader whose lead was just confirmed.
+/// The group of a leader whose leadership was just confirmed.
 #[derive(Clone, Debug)]
 pub struct Electorate {
     /// The number of the leader.
@@ -26,7 +26,7 @@ pub struct Electorate {
     pub applied: u64,
     /// The voters. They are not being changed.
     pub voters: BTreeSet<NodeId>,
-    /// The entry that has named them.
+    /// The index of the membership entry that names these voters.
     pub members: u64,
 }
 
@@ -37,18 +37,18 @@ struct Grantee {
     stored: u64,
     /// When it has last asked for a lease, and for which length.
     asked: Option<(Duration, Duration)>,
-    /// The newest released entry at that time.
+    /// The newest released entry at its last request. It must have this entry to get its next lease.
     owed: Option<u64>,
     /// The end of its lease.
     until: Duration,
-    /// Since when an answer waits for it.
+    /// Since when the commit of an entry waits for it.
     awaited_since: Option<Duration>,
     /// It gets no lease before this time.
     barred_until: Duration,
 }
 
 impl Grantee {
-    /// Bars the node if an answer has waited for it for longer than `patience`.
+    /// Denies the node leases for some time if a commit has waited for it for longer than `delay_max`.
     fn judge(&mut self, patience: Duration, now: Duration) {
         if self.awaited_since.is_some_and(|since| now.saturating_sub(since) > patience) {
             self.barred_until = now + BARRED_FOR;
@@ -57,7 +57,7 @@ impl Grantee {
 }
 
 /// The leases of the newest term in which this node has led.
-/// The mutex `Leases::grants` guards them.
+/// The mutex `ReadLeases::grants` guards them.
 #[derive(Debug)]
 pub(super) struct Grants {
     /// The length of this node's leases.
@@ -80,7 +80,8 @@ impl Grants {
         Grants { length, term: 0, inherited_until, released: 0, others }
     }
 
-    /// Notes that `node` has stored the entries up to `index`, which is of `term`. Returns whether an answer waits for this node.
+    /// Records that `node` has stored the entries up to `index`, which is of `term`. Returns whether a commit waits
+    /// for this node.
     pub fn note_stored(&mut self, node: NodeId, term: u64, index: u64, now: Duration) -> bool {
         if term > self.term {
             let inherited_until = now + with_drift(self.length);
@@ -95,9 +96,10 @@ impl Grants {
         other.awaited_since.take().is_some()
     }
 
-    /// Releases the entry `index` of `term` if every holder has it. Otherwise returns when their leases end.
+    /// Releases the entry `index` of `term` if every lease holder has it, which means that Raft may commit it.
+    /// Otherwise returns when their leases end.
     pub fn release(&mut self, term: u64, index: u64, now: Duration) -> Option<Duration> {
-        // Raft ignores the answers to an earlier leader.
+        // Raft ignores the responses to an earlier leader.
         if term < self.term || index <= self.released {
             return None;
         }
@@ -116,7 +118,7 @@ impl Grants {
         until
     }
 
-    /// Notes that `node` asks for a lease of this `length`, and grants it if that is safe and delays no writes.
+    /// Records that `node` asks for a lease of this `length`, and grants it if that is safe and delays no writes.
     pub fn grant(
         &mut self,
         node: NodeId,

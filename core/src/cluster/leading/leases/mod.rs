@@ -1,28 +1,32 @@
 //! Leases, with which every voter answers linearizable reads without a message.
 //!
 //! ```text
-//!   voter ──── asks at time t ────▶ leader: confirms its lead, and notes the holder (`grants.rs`)
+//!   voter ──── asks at time t ────▶ leader: confirms its leadership, and notes the holder (`grants.rs`)
 //!   voter ◀─── a lease until t + L ─┘
 //!   until then, Raft learns that a node has stored an entry only when each holder has stored it
 //! ```
 //!
-//! **The rule.** While a lease lasts, no entry is committed unless the holder has it in its log. So everything that a client
-//! has seen before a read began is in this log, and the holder answers when it has applied its last entry. The rule delays
-//! the commit and not only the answer to the writer, because other nodes show an entry as soon as it is committed.
+//! **The rule.** While a lease lasts, no entry is committed unless the holder has it in its log. So everything that a
+//! client has seen before a read began is in this log, and the holder answers when it has applied its last entry. The
+//! rule delays the commit and not only the response to the writer, because other nodes show an entry as soon as it is
+//! committed.
 //!
 //! **Why the rule holds.**
-//! - **In the term of the lease**, a commit needs the answer of another node, and `piggyback.rs` passes each answer through
-//!   `Leases::release`. The leader counts a lease from a later moment than its holder does.
-//! - **A later leader** was elected after t, because the lead was confirmed after t (`rounds.rs`). It does not know the
-//!   leases, so it releases no answer for the length of one. Voters need not remember anything, so they may restart at any
-//!   time.
-//! - **A voter without leases** would not wait as a leader. So a leader grants leases only while all voters ask for them.
-//! - **Changed members** could leave a single voter, which commits without an answer, or add a voter without leases. So a lease
-//!   ends with the next entry that changes the members. Its holder gets this entry like any other.
+//! - **In the term of the lease**, a commit needs the response of another node, and `network_adapter.rs` passes each
+//!   response through `ReadLeases::wait_for_holders`. The leader counts a lease from a later moment than its holder
+//!   does.
+//! - **A later leader** was elected after t, because the leadership was confirmed after t (`read_index.rs`). It does
+//!   not know the leases, so it releases no response for the length of one. Voters need not remember anything, so they
+//!   may restart at any time.
+//! - **A voter without leases** would not wait as a leader. So a leader grants leases only while all voters ask for
+//!   them.
+//! - **Changed members** could leave a single voter, which commits without a response, or add a voter without leases.
+//!   So a lease ends with the next entry that changes the members. Its holder gets this entry like any other.
 //! - **A paused process** finds its lease over when it continues. The time is checked after the read has begun.
 //!
-//! **Clocks** need not agree, but their rates must, within a tenth. If the monotonic clock of a holder stops while the other clocks
-//! run, the holder can give an old answer. So leases are an option, and only for reads that ask for `linearizable`.
+//! **Clocks** need not agree, but their rates must, within a tenth. If the monotonic clock of a holder stops while the
+//! other clocks run, the holder can give an old response. So leases are an option, and only for reads that ask for
+//! `linearizable`.
 
 mod grants;
 
@@ -57,7 +61,7 @@ pub struct Lease {
 struct HeldLease {
     /// The lease as the leader has granted it.
     lease: Lease,
-    /// When it expires, as the time since `Leases::origin`.
+    /// When it expires, as the time since `ReadLeases::clock_base`.
     until: Duration,
 }
 
@@ -73,9 +77,9 @@ pub struct Leases<C: GroupTypes> {
     /// The newest lease of this node, which may have expired. Only `renew` writes it.
     held: Mutex<Option<HeldLease>>,
     /// The leases that this node has granted. The lock is never held across an `await`, or together
-    /// with `held`.
+    /// with `local_lease`.
     grants: Mutex<Grants>,
-    /// Wakes the answers that wait for a holder.
+    /// Wakes the append responses that are held back until a lease holder has their entries.
     stored: Notify,
 }
 
@@ -98,7 +102,8 @@ impl<C: GroupTypes> Leases<C> {
         C::now() - self.origin
     }
 
-    /// Replaces the lease of this node by the one that `asked` returns, if any. The question must not have been made yet.
+    /// Replaces the lease of this node by the one that `request` returns, if any. The request must not have been made
+    /// yet.
     pub(super) async fn renew(&self, asked: impl Future<Output = Option<Lease>>) {
         let begun = self.now();
         if let Some(lease) = asked.await {
@@ -115,7 +120,8 @@ impl<C: GroupTypes> Leases<C> {
         (has_same_members && self.now() < until).then_some((lease, last.index))
     }
 
-    /// Grants a lease to `node`, which has asked for one of this `length`. The lead must have been confirmed since it has asked.
+    /// Grants a lease to `node`, which has asked for one of this `length`. The leadership must have been confirmed
+    /// since it has asked.
     pub(super) fn grant(
         &self,
         node: NodeId,
@@ -128,7 +134,8 @@ impl<C: GroupTypes> Leases<C> {
         (last_members <= electorate.members).then_some(lease)
     }
 
-    /// Notes that `node` has stored the log up to `matched`. Returns when Raft may know this.
+    /// Records that `node` has stored the log up to `matched`. Returns when Raft may learn this, which is when all
+    /// lease holders have the entry too, or their leases have expired.
     pub(in crate::cluster) async fn release(&self, node: NodeId, matched: LogId) {
         let term = matched.leader_id.term;
         let index = matched.index;

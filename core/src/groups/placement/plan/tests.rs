@@ -1,3 +1,5 @@
+//! Tests that the plans for replicas and leaders end, and reach their aims.
+
 use std::collections::BTreeSet;
 
 use super::*;

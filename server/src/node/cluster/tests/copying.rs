@@ -14,8 +14,8 @@ use tonic::Status;
 use super::Alone;
 
 impl Alone {
-    /// Starts the node, and runs `meanwhile` while it waits for log entries. Then ends the start with `request`, and returns
-    /// the error of the start.
+    /// Starts the node, and runs `meanwhile` while it waits for log entries. Then ends the start with `request`, and
+    /// returns the error of the start.
     fn interrupt_start(
         &self,
         request: &wire::CopyNeededRequest,

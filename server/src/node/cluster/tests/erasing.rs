@@ -9,7 +9,7 @@ use super::Alone;
 
 const MARK: &str = "7qXw-Zk3vBn9-hT5mRc1-yLp8eGd4";
 
-/// The files below `folder` that contain [`MARK`].
+/// The files below `folder` that contain [`CANARY`].
 fn marked(folder: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(folder).unwrap() {

@@ -1,4 +1,4 @@
-//! Tests that a node confirms its lead before it answers, and how it answers if it cannot.
+//! Tests that a node confirms its leadership before it answers, and how it answers if it cannot.
 
 use axum::body::{Body, to_bytes};
 use axum::http::{Request, Response, StatusCode};
@@ -78,8 +78,8 @@ fn a_change_that_was_already_made_is_confirmed() {
     node.runtime.block_on(server.stop()).unwrap();
 }
 
-/// A `PUT` that succeeds, or the status 201, does not prove that something was written. Without a write, no other node has
-/// agreed during the call, and the answer can be from old data.
+/// A `PUT` that succeeds, or the status 201, does not prove that something was written. Without a write, no other node
+/// has agreed during the call, and the response can be from old data.
 #[test]
 fn a_stored_schema_and_an_existing_index_are_confirmed_by_the_other_nodes() {
     let schema = r#"{"type": "object"}"#;

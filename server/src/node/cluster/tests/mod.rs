@@ -1,4 +1,5 @@
-//! Tests of a node, and their common part: a node that is the only one of its cluster and runs within the test process.
+//! Tests of a node, and their common part: a node that is the only one of its cluster and runs within the test
+//! process.
 //!
 //! A single voter is its own majority. So no pause of the machine causes an election, and the default timers can stay.
 #![allow(clippy::disallowed_methods, reason = "tests use real sockets and clocks")]
@@ -51,7 +52,8 @@ impl Alone {
         Alone { folder, peer_address, runtime }
     }
 
-    /// Creates node 1 of a cluster with these sets of voters and these members. All members have the address of node 1.
+    /// Creates node 1 of a cluster with these sets of voters and these members. All members have the address of node
+    /// 1.
     fn found_with(voters: Vec<BTreeSet<NodeId>>, members: &[NodeId]) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let peer_address = ports::reserve_address();
@@ -92,7 +94,7 @@ impl Alone {
         self.serve_with(db, address, Config::default())
     }
 
-    /// [`Alone::serve`] with other settings than the default ones.
+    /// [`SingleNodeCluster::serve`] with other settings than the default ones.
     fn serve_with(&self, db: Db, address: &str, mut config: Config) -> Result<Server> {
         config.server.listen = address.to_owned();
         let started = async { timeout(wait::TIMEOUT, Server::start(db, config)).await };
