@@ -47,8 +47,8 @@ impl Inspection {
         self.hashes.iter().copied().collect()
     }
 
-    /// Hashes the leaves, which have these entries. Returns the positions of the leaves whose
-    /// documents do not match the commitment in the leaf frame. Their hashes are those of the frame.
+    /// Hashes the leaves, each with its element of `entries`. Returns the indexes of the leaves whose document does
+    /// not match the commitment in the leaf frame. Such a leaf is hashed with the stored commitment.
     fn hash_leaves(&mut self, entries: &[Entry], collection: [u8; 16]) -> Vec<usize> {
         let mut encoded = LeafBatch::default();
         let mut hashes = Vec::with_capacity(LEAVES_AT_ONCE);
@@ -173,11 +173,12 @@ struct Bodies<'a> {
     offset: u64,
     head: &'a BlockHead,
     next: usize,
+    /// The frame that was read last, and its content. The content is `None` if the frame is damaged.
     held: Option<(FrameRef, Option<Bytes>)>,
 }
 
 impl Bodies<'_> {
-    /// Reads the slot at `place` of the block into `leaf`.
+    /// Reads the slot at `leaf_index` of the block into `leaf`.
     fn fill(&mut self, leaf: &mut StoredLeaf, place: usize, found: &mut Inspection) {
         let place = place as u64;
         while self

@@ -1,7 +1,7 @@
 //! Corrects single wrong bytes in segments, as bad memory or a bad disk leaves them. Each piece of a segment has a
-//! CRC-32C. From the difference between the stored checksum and the computed one follow the place and the value of one
-//! changed byte. A correction is accepted only if the hashes of the block confirm it, so it restores exactly the bytes
-//! that were written.
+//! CRC-32C. The difference between the stored and the computed checksum gives the position and the value of one
+//! changed byte. A correction is accepted only if the hashes of the block confirm it, so it restores exactly the
+//! bytes that were written.
 //!
 //! The correction replaces one byte of the file in place. A crash leaves the old or the new byte. The footer of a
 //! finished segment follows from its blocks, so it is written again as a whole.
@@ -40,8 +40,8 @@ struct Mending<'a> {
 }
 
 impl Store {
-    /// Corrects wrong bytes in the segment at `path`. Returns their offsets. Bytes that cannot be corrected stay as they
-    /// are. Returns nothing if the file is not a segment of this ledger.
+    /// Corrects wrong bytes in the segment at `path`. Returns their offsets. Bytes that cannot be corrected stay as
+    /// they are. Returns nothing if the file is not a segment of this ledger.
     pub fn mend(&self, path: &Path) -> Result<Vec<u64>> {
         let name = path.file_name().and_then(|name| name.to_str());
         let Some(number) =
@@ -56,7 +56,7 @@ impl Store {
         let mut mending = Mending { store: self, number, window, corrected };
         mending.header()?;
         if number != self.current().end.segment && mending.is_stub()? {
-            // A correction has opened the stub itself.
+            // The correction may have left the raw stub in the file pool, where readers expect the virtual file.
             self.pool().forget(path);
             mending.corrected.extend(self.archived().mend_stub(number)?);
         } else {
@@ -100,6 +100,7 @@ impl Mending<'_> {
 
     /// Corrects block heads, frames and the footer.
     fn blocks(&mut self) -> Result<()> {
+        // Find the end of the blocks. It is unknown if the trailer is damaged.
         let mut end = self.store.current().end;
         if self.number == end.segment {
             end.offset = match self.store.settled_end(&mut self.window, &end) {
@@ -118,6 +119,7 @@ impl Mending<'_> {
             (false, trailer) => trailer.map(|trailer| trailer.footer_offset),
         };
         let stop = limit.unwrap_or(self.window.file_bytes());
+        // Correct each block, and rebuild the index for the footer.
         let mut index = SparseIndex::default();
         let mut last = None::<BlockHead>;
         let mut offset = HEADER_BYTES as u64;
@@ -142,7 +144,7 @@ impl Mending<'_> {
                 head => head?,
             };
             self.frames(offset, &head, stop)?;
-            // No footer follows from blocks in a wrong order.
+            // The footer can be rebuilt only from consecutive blocks.
             is_whole &=
                 last.as_ref().is_none_or(|last| last.id().checked_add(1) == Some(head.id()));
             index.note(IndexEntry { first_seq: head.first_seq(), block: head.id(), offset });

@@ -121,8 +121,7 @@ impl LedgerOptions {
 pub struct Ledger {
     /// The files and their current view. Readers and iterators share them.
     store: Arc<Store>,
-    /// The state after the last sealed block. Must be locked before the store's appender, never
-    /// after it.
+    /// The state after the last sealed block. Lock it before the appender of `files`, never after it.
     sealer: Mutex<Option<Box<Sealer>>>,
     /// Whether an early sync has failed. Locked during each sync.
     early_sync_failed: Mutex<bool>,
@@ -146,7 +145,7 @@ impl Ledger {
         Ledger { store: Arc::new(store), sealer, early_sync_failed }
     }
 
-    /// Another handle for reading the same files, with everything that this one knows of them.
+    /// Returns another handle for reading. It shares the files and their current view with this one.
     pub fn for_reading(&self) -> Ledger {
         let sealer = Mutex::new(None);
         let early_sync_failed = Mutex::new(false);
@@ -263,8 +262,8 @@ impl Ledger {
         self.store.read(seq, false)
     }
 
-    /// The place of `key` in the cache of newest records. Get it before you read a record that you
-    /// want to cache: a purge changes all places, so that no erased document can be found.
+    /// The cache key of the newest record of `key`. Get it before you read a record that you want to cache: an
+    /// erasure or a purge changes all cache keys, so that no erased document can be found.
     pub fn record_place(&self, key: &[u8]) -> CacheKey {
         (self.store.rows_id(), filter::hash(key))
     }
@@ -272,16 +271,16 @@ impl Ledger {
     /// The record that [`Ledger::cache_record`] has stored for `key`, if it is still cached.
     pub fn cached_record(&self, place: CacheKey, key: &[u8]) -> Option<CachedRecord> {
         let record = row::decode(self.store.cache().find(place)?, key)?;
-        // In this order: when the document is in no file any more, the place is outdated before the record is shown.
+        // Check in this order: an erasure invalidates the cache keys before it unhides the record.
         if self.store.hidden.contains(record.leaf.seq) || self.store.rows_id() != place.0 {
             return None;
         }
         Some(record)
     }
 
-    /// Caches a record, which must be the newest revision of its key among the leaves below
-    /// `end_seq`. Records with large documents are not cached, and neither are records that are read
-    /// once while the cache is full. `is_cached` says that `place` has an earlier state of the key.
+    /// Caches a record, which must be the newest revision of its key among the leaves below `end_seq`. Records with
+    /// large documents are not cached, and neither are records that are read once while the cache is full.
+    /// `is_cached` means that `cache_key` has an earlier state of the key.
     pub fn cache_record(&self, place: CacheKey, leaf: &StoredLeaf, end_seq: u64, is_cached: bool) {
         if (is_cached || self.store.cache().is_wanted(place))
             && let Some(row) = row::encode(leaf, end_seq)
@@ -332,8 +331,8 @@ impl Ledger {
         tail + finished + tiles
     }
 
-    /// From now on, the documents of these records are not returned any more. Nothing is removed yet. The header leaves of
-    /// blocks may be among the positions, and other leaves must not.
+    /// From now on, the documents of these records are not returned any more. Nothing is removed yet. The header
+    /// leaves of blocks may be among the positions, and other leaves must not.
     pub fn hide(&self, positions: &Positions) {
         self.store.hidden.hide(positions);
     }

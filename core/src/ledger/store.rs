@@ -1,8 +1,8 @@
-//! Read access to a ledger: its files, the current view of them, and the block cache.
-//! `read/locate.rs` finds the position of a block, and `store/frames.rs` reads its leaves. Readers never block: they load one
-//! immutable [`View`] and use it. Operations that change the files (append, cut, extend, purge) hold the appender's
-//! mutex and publish a new view at the end. Files are only read when needed.
-//! Other jobs borrow the store: [`Appender`], [`MerkleTree`], [`ArchivedSegments`], and the types in `write/` and `erasure/`.
+//! Read access to a ledger: its files, the current view of them, and the block cache. `read/locate.rs` finds the
+//! position of a block, and `files/frames.rs` reads its leaves. Readers never block: they load one immutable [`View`]
+//! and use it. Operations that change the files (append, truncate, extend, purge) hold the appender's mutex and
+//! publish a new view at the end. Files are only read when needed. [`Appender`], [`MerkleTree`], [`ArchivedSegments`]
+//! and the types in `write/` and `erasure/` borrow [`LedgerFiles`].
 
 mod frames;
 
@@ -35,10 +35,11 @@ use crate::host::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use crate::host::sync::{Mutex, MutexGuard};
 use crate::table::cache::{BlockCache, Kind};
 
-/// Number of files in [`Store::files`]. With fewer, random reads of two gigabytes would search the pool for most files.
+/// Number of files in [`Store::files`]. With fewer, random reads of two gigabytes would search the pool for most
+/// files.
 const FILES_MAX: usize = 128;
 
-/// A segment file that was read lately. The pool may have closed it since.
+/// A segment file that was read recently. The pool may have closed it since.
 #[derive(Debug)]
 struct SegmentFile {
     /// The id of the segment in the block cache.
@@ -80,7 +81,7 @@ pub(super) struct Store {
     /// The segment files that were read last.
     files: Mutex<Vec<SegmentFile>>,
     /// Serializes the changes of files and the publication of views. It is locked after
-    /// `Ledger::sealer` and `rewriting`.
+    /// `Ledger::sealer` and `rewrite_lock`.
     appender: Mutex<Appender>,
     /// Locked by a purge or an erasure from the replacement of a file until the view of the new file is published.
     pub replacing: Mutex<()>,
@@ -246,7 +247,7 @@ impl Store {
         self.pool().vfs().sync_dir(dir).during("sync", dir)
     }
 
-    /// Creates a file that begins with `header`, in the place of one that was left.
+    /// Creates a file that begins with `header`. It replaces a leftover file of this name.
     pub fn new_file(&self, path: &Path, header: &[u8]) -> Result<Arc<dyn VfsFile>> {
         let create = || {
             found(self.pool().vfs().unlink(path))?;
@@ -277,8 +278,8 @@ impl Store {
         })
     }
 
-    /// The open file of a segment, and its path. The pool finds a file by its path, which has to be
-    /// built and hashed for each call. So it is asked only if it has closed the file.
+    /// The open file of a segment, and its path. A lookup in the pool has to build and hash the path, so this tries
+    /// `recent_files` first.
     pub fn segment_file(&self, place: BlockAddress) -> Result<(Arc<dyn VfsFile>, Arc<Path>)> {
         {
             let files = self.files.lock();
@@ -324,7 +325,7 @@ impl Store {
         }
     }
 
-    /// The head of the block `wanted`; `None` after the end.
+    /// The head of the block `target`; `None` after the end.
     pub fn block(&self, wanted: Wanted) -> Result<Option<BlockHead>> {
         self.retrying(|view| {
             let beyond = match wanted {
@@ -366,8 +367,8 @@ impl Store {
         }
     }
 
-    /// Whether a read with the view of this epoch may have failed only because files or objects were replaced since. If a file is
-    /// being replaced at the moment, this waits for the new view.
+    /// Whether a read with the view of this epoch may have failed only because files or objects were replaced since.
+    /// If a file is being replaced at the moment, this waits for the new view.
     pub fn is_outdated(&self, error: &Error, epoch: u64) -> bool {
         if !matches!(error.code(), Code::Corrupt | Code::Unavailable) || quick::has_failed() {
             return false;

@@ -3,9 +3,9 @@
 //! is reported with its position, and verification continues where possible: after a damaged head
 //! with the next block, after lost leaves with hashes from the tiles. Writes nothing.
 //!
-//! A walker (`walk.rs`) finds the blocks and checks the data around them. Workers hash blocks in
-//! parallel. The auditor (`audit.rs`) processes their results in order and checks chain and counts. The
-//! tree (`tree.rs`) checks roots and tiles. At most a few blocks are in memory.
+//! A walker (`walk.rs`) finds the blocks and checks the data around them. Workers hash blocks in parallel. `chain.rs`
+//! processes their results in order and checks chain and counts. `tree.rs` checks roots and tiles. At most a few
+//! blocks are in memory.
 //!
 //! Verification may begin at any block. The tree of earlier leaves is then computed from the tiles and
 //! the last of these leaves, and the previous block's header must confirm its root.
@@ -62,7 +62,7 @@ pub struct Fault {
 /// The part of a ledger to verify.
 #[derive(Clone, Copy)]
 pub struct VerifyScope<'a> {
-    /// They read and hash the blocks.
+    /// The threads that read and hash the blocks.
     pub workers: &'a Workers,
     /// The first block to read. If damage hides its position, all blocks are read.
     pub from_block: u64,
@@ -108,8 +108,8 @@ type Report<'a> = &'a mut dyn FnMut(Fault);
 /// Receives the readable leaves of a block, including its header leaf.
 type EachBlock<'a> = &'a mut dyn FnMut(&[StoredLeaf]) -> Result<()>;
 
-/// Verifies `ledger` up to its current end. `each` is called with all readable leaves in order
-/// (with [`super::Slot::Skipped`] if only the body is lost), `fault` with every fault, and
+/// Verifies `ledger` up to its current end. `on_block` is called with all readable leaves in order
+/// (with [`super::Slot::Skipped`] if only the body is lost), `on_fault` with every fault, and
 /// `progress` with the number of processed leaves.
 ///
 /// An error means that the disk failed or that `from_block` does not exist; faults of the ledger

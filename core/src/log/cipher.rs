@@ -1,10 +1,11 @@
-//! Encryption of frames. Each segment of an encrypted folder has its own key, which follows its file header. Request id and
-//! payload of a frame are encrypted when its group is written. The head of the frame stays readable, because the search for
-//! torn writes needs it, and the checksum covers the encrypted bytes. So reading and recovery work as without encryption.
+//! Encryption of frames. Each segment of an encrypted folder has its own key, which follows its file header. Request
+//! id and payload of a frame are encrypted when its group is written. The head of the frame stays readable, because
+//! the search for torn writes needs it, and the checksum covers the encrypted bytes. So reading and recovery work as
+//! without encryption.
 //!
-//! Each frame gets a new random nonce, because a group that failed on a full disk is followed by another one at the same
-//! offset. A frame is bound to its head and offset, so frames cannot be exchanged or moved. End and Close frames are not
-//! encrypted. They contain nothing, and somebody who can write to the log can always cut it.
+//! Each frame gets a new random nonce, because a group that failed on a full disk is followed by another one at the
+//! same offset. A frame is bound to its head and offset, so frames cannot be exchanged or moved. End and Close frames
+//! are not encrypted. They contain nothing, and somebody who can write to the log can always cut it.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use crate::host::Random;
 /// Bytes after the payload of an encrypted frame: its tag and its nonce. The length of the payload includes them.
 pub(super) const SEAL_BYTES: usize = TAG_BYTES + NONCE_BYTES;
 
-/// The part of a frame's head that its text is bound to: all except its checksum.
+/// The part of a frame's header that the cipher authenticates: everything except the checksum.
 const BOUND: std::ops::Range<usize> = 4..FRAME_HEADER_BYTES;
 
 /// The key of a segment.
@@ -33,7 +34,7 @@ pub(super) struct SegmentCipher {
     pub folder_key: u32,
 }
 
-/// The beginning of a segment: its header, the key of its frames, and the offset of the first one.
+/// The bytes before the first frame of a segment, and the key of its frames if it is encrypted.
 pub(super) struct Beginning {
     pub bytes: Vec<u8>,
     pub cipher: Option<SegmentCipher>,
@@ -54,7 +55,7 @@ impl Beginning {
         }
     }
 
-    /// Reads the beginning of a segment in the folder `dir`, and checks that it has this header.
+    /// Reads the preamble of the segment at `path`, and checks that it has `header`.
     pub fn read(
         header: &FileHeader,
         file: &dyn VfsFile,
@@ -99,7 +100,7 @@ pub(super) fn first_frame(is_encrypted: bool) -> u64 {
     if is_encrypted { PREAMBLE_BYTES as u64 } else { FIRST_FRAME }
 }
 
-/// What the text of a frame is bound to.
+/// The associated data (AAD) of a frame: its offset and its header.
 fn bound_to(frame: &[u8], offset: u64) -> [u8; 8 + FRAME_HEADER_BYTES - 4] {
     let mut bytes = [0; 8 + FRAME_HEADER_BYTES - 4];
     bytes[..8].copy_from_slice(&offset.to_le_bytes());

@@ -90,6 +90,7 @@ pub(super) struct Folder {
     database_id: [u8; 16],
     segment_bytes: u64,
     syncs_each_group: bool,
+    /// The names of retired segment files that are ready for reuse.
     spares: Vec<&'static str>,
     /// Segments of earlier generations are deleted instead of kept for reuse.
     reusable_from: u64,
@@ -133,7 +134,7 @@ impl Folder {
         Ok(())
     }
 
-    /// Whether the master key was replaced since the encrypted segment `live` began.
+    /// Whether the master key was replaced since the encrypted segment `segment` began.
     pub fn has_newer_key(&self, live: &Live) -> Result<bool> {
         let Some((cipher, encryption)) = live.cipher.as_ref().zip(self.vfs.encryption()) else {
             return Ok(false);
@@ -171,8 +172,8 @@ impl Folder {
         self.unlink(&self.segment_path(generation))
     }
 
-    /// Deletes the spare files, and lets no segment before `generation` become one. So what these files
-    /// contain cannot remain in the unused part of a later segment.
+    /// Deletes the spare files, and lets no segment before `generation` become one. So their content cannot survive
+    /// in the unused part of a later segment.
     pub fn reuse_from(&mut self, generation: u64) -> Result<()> {
         self.reusable_from = generation;
         self.spares.clear();

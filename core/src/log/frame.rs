@@ -117,8 +117,8 @@ impl Frame {
     }
 }
 
-/// Size on disk of a frame with a request id and a payload of these lengths. The payload of an encrypted frame includes its
-/// tag and its nonce.
+/// Size on disk of a frame with a request id and a payload of these lengths. The payload of an encrypted frame
+/// includes its tag and its nonce.
 pub fn frame_bytes(request_id_bytes: usize, payload_bytes: usize) -> usize {
     (FRAME_HEADER_BYTES + request_id_bytes + payload_bytes).next_multiple_of(ALIGN_BYTES)
 }
@@ -136,6 +136,7 @@ pub(super) struct Header {
     pub flags: u8,
     pub term: u64,
     pub index: u64,
+    /// The offset up to which the segment was synced when this frame was written.
     pub watermark: u64,
     pub txn: [u8; 16],
 }
@@ -313,8 +314,8 @@ pub(super) fn count(mut group: &[u8]) -> usize {
     count
 }
 
-/// Completes every frame in `group`, when its position is known: fills in generation, watermark and checksum, and encrypts it
-/// with the cipher of its segment and the next of the nonces.
+/// Completes every frame in `group`, when its position is known: fills in generation, watermark and checksum, and
+/// encrypts it with the cipher of its segment and the next of the nonces.
 pub(super) fn stamp(
     group: &mut [u8],
     start: Position,

@@ -53,7 +53,7 @@ pub(super) struct Live {
     pub filled: u64,
     /// Maximum length of the file.
     pub capacity: u64,
-    /// Whether the page cache may contain large units of zeros or of old data.
+    /// Whether the page cache may contain large folios of zeros or of old data.
     pub has_cached_units: bool,
     /// Size of the next step of writing zeros ahead. It grows only with the steps, not with the file: after a bulk
     /// load, few small groups need few zeros.
@@ -85,7 +85,7 @@ impl Live {
             return Ok(());
         }
         if bytes >= UNFILLED_GROUP_BYTES {
-            // The last of its pages can be part of a large unit.
+            // The last of its pages can be part of a large folio.
             self.has_cached_units = true;
             return Ok(());
         }
@@ -114,8 +114,8 @@ impl Live {
         (end + reserved).next_multiple_of(PAGE_BYTES).min(self.capacity)
     }
 
-    /// Drops large units from the page cache. Does nothing while written data is not synced, because
-    /// the cache cannot drop it.
+    /// Drops large folios from the page cache. Does nothing while written data is not synced, because the cache
+    /// cannot drop it.
     pub fn drop_cached_units(&mut self) {
         if self.has_cached_units && self.synced == self.end {
             self.has_cached_units = false;

@@ -49,7 +49,7 @@ pub struct FrameReader {
     dir: PathBuf,
     /// The owner that the header of each segment must name.
     database_id: [u8; 16],
-    /// The ciphers of the encrypted segments that were read.
+    /// The ciphers of the encrypted segments that were read, by generation.
     ciphers: Mutex<BTreeMap<u64, SegmentCipher>>,
     /// Each `Reading` holds it shared, and `retire` holds it exclusively. It is locked before
     /// `ciphers`.
@@ -117,7 +117,7 @@ pub struct Reading<'a> {
 }
 
 impl Reading<'_> {
-    /// Reads the frames at `places`, which must be in ascending order, and passes them to `each`.
+    /// Reads the frames at `handles`, which must be in ascending order, and passes them to `on_frame`.
     /// Returns `corrupt` if a frame is missing or damaged.
     pub fn read(
         &self,
@@ -156,7 +156,7 @@ impl Reading<'_> {
     }
 }
 
-/// Number of `places` to read together, at least one.
+/// Number of `handles` to read together, at least one.
 fn span(places: &[FramePlace]) -> usize {
     let first = places[0];
     let joins = |pair: &[FramePlace]| {

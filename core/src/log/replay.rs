@@ -47,8 +47,8 @@ impl Recovered {
     }
 }
 
-/// Passes every valid frame of generation `from_generation` and later to `each`, in order. The
-/// log's own End and Close frames are left out.
+/// Passes every valid frame of generation `from_generation` and later to `on_frame`, in order. The
+/// log's own End and Close frames are skipped.
 ///
 /// `known_end` is a position up to which the log is known to be synced, from the restart point.
 /// `from_generation` is the oldest segment that is still needed. It must exist, and older ones are
@@ -57,7 +57,7 @@ impl Recovered {
 /// Errors:
 /// - `corrupt`, with file and offset, for damage and missing segments
 /// - `unsupported` for frames of a newer version
-/// - all errors of `each`
+/// - all errors of `on_frame`
 pub fn replay(
     vfs: &Arc<dyn Vfs>,
     dir: &Path,
@@ -119,12 +119,13 @@ enum Ending {
     Open(&'static str),
 }
 
+/// The end of the valid frames of a segment, and the reason why they end there.
 struct Stop {
     at: u64,
     ending: Ending,
 }
 
-/// Passes the valid frames of one segment to `each`, up to the first invalid one.
+/// Passes the valid frames of one segment to `on_frame`, up to the first invalid one.
 fn walk(
     window: &mut Window,
     each: &mut dyn FnMut(Frame) -> Result<()>,
@@ -148,7 +149,7 @@ fn walk(
     }
 }
 
-/// Reads the frame at `at` with its watermark. The inner error describes why there is no valid
+/// Reads the frame at `offset` with its watermark. The inner error describes why there is no valid
 /// frame.
 fn frame_at(window: &mut Window, at: u64) -> Result<Result<(Frame, u64), &'static str>> {
     let Some(header) = window.header(at)? else {

@@ -21,7 +21,7 @@ pub(super) struct Gate {
     /// syncs.
     turn: Mutex<()>,
     /// Set by the first failure, and never cleared. A failed sync sets it before it releases
-    /// `turn`, so the next sync sees it.
+    /// `sync_lock`, so the next sync sees it.
     failed: AtomicBool,
 }
 

@@ -12,17 +12,17 @@ use crate::error::{Error, Result};
 const CHECK_FACTOR: u64 = 8;
 /// Minimum of that limit, for short tails.
 const CHECK_BYTES_MIN: u64 = 1 << 20;
-/// Findings between an invalid frame at `at` and the end of the file.
+/// Findings between an invalid frame at `invalid_offset` and the end of the file.
 #[derive(Debug, Default)]
 pub(super) struct Tail {
     at: u64,
     /// Length of the file.
     size: u64,
-    /// Offset of a valid frame that was written after the data at `at` had been synced.
+    /// Offset of a valid frame that was written after the data at `invalid_offset` had been synced.
     pub claimed_by: Option<u64>,
     /// End of the last frame or partial frame of this generation, 0 if there is none.
     trace_end: u64,
-    /// Size of the invalid frame at `at` according to its header, 0 if the header is implausible.
+    /// Size of the invalid frame at `invalid_offset` according to its header, 0 if the header is implausible.
     frame_bytes: u64,
     /// End of the last nonzero byte, 0 if there is none.
     nonzero_end: u64,
@@ -53,7 +53,7 @@ impl Tail {
     }
 }
 
-/// Examines everything from `at`, where there is no valid frame, to the end of the file.
+/// Examines everything from `invalid_offset`, where there is no valid frame, to the end of the file.
 pub(super) fn examine(window: &mut Window, at: u64) -> Result<Tail> {
     let mut tail = Tail { at, size: window.size, ..Tail::default() };
     let budget = CHECK_BYTES_MIN.max((window.size - at).saturating_mul(CHECK_FACTOR));

@@ -48,7 +48,7 @@ impl Window {
         Ok(Window { file, path, generation, size, first_frame, cipher, start, bytes })
     }
 
-    /// Opens a second window on the same segment.
+    /// Returns a second reader of the same segment, with its own buffer.
     pub fn another(&self) -> Self {
         let file = self.file.clone();
         let path = self.path.clone();

@@ -22,7 +22,7 @@ use crate::error::{Code, Error, Result};
 /// Capacity kept in the group buffer after a write. Larger buffers are freed.
 const GROUP_BYTES_KEPT: usize = 4 << 20;
 
-/// A segment is short if it has at most this share of its capacity: 256 KiB with default settings.
+/// A segment is short if its length is at most its capacity divided by this: 256 KiB with default settings.
 const SHORT_SHARE: u64 = 64;
 
 /// Appends to the log of one database.
@@ -38,7 +38,8 @@ pub struct LogWriter {
     older: VecDeque<(u64, u64)>,
     /// Frames that are appended but not yet written.
     group: Vec<u8>,
-    /// Whether the folder had a newer key than the live segment when the group began. The group then goes to a new segment.
+    /// Whether the folder had a newer key than the live segment when the group began. The group then goes to a new
+    /// segment.
     has_earlier_key: bool,
 }
 
@@ -184,10 +185,10 @@ impl LogWriter {
         }
     }
 
-    /// Begins a new segment in a new file, and deletes the spare files. Returns its generation. The segment is encrypted if its
-    /// folder has been encrypted since the log was opened. Earlier
-    /// segments are deleted when they are retired, and never reused. After that, no file of the log
-    /// contains anything that was written before this call.
+    /// Begins a new segment in a new file, and deletes the spare files. Returns its generation. The segment is
+    /// encrypted if its folder has been encrypted since the log was opened. Earlier segments are deleted when they
+    /// are retired, and never reused. After that, no file of the log contains anything that was written before this
+    /// call.
     ///
     /// After `storage_full`, the log remains usable, and the call can be repeated.
     pub fn begin_new_file(&mut self) -> Result<u64> {
@@ -213,7 +214,7 @@ impl LogWriter {
     /// Writes complete frames at the end of the live segment, padded with zeros to the end of the
     /// page. With the padding, a partial write never produces a file length that looks final, and
     /// the kernel does not have to read the page first (see `live.rs`). The file has at least
-    /// `reserved` bytes after the frames. `filled` is the result of writing zeros ahead.
+    /// `reserved` bytes after the frames. `fill_result` is the result of writing zeros ahead.
     fn put(&mut self, frames: &mut Vec<u8>, reserved: u64, filled: io::Result<()>) -> Result<()> {
         let bytes = frames.len() as u64;
         let live = &mut self.live;

@@ -8,8 +8,9 @@
 //! equals the sequence number), varint zigzag of the difference to the previous sequence number (to
 //! 0 at a restart), and the suffix.
 //!
-//! Repeat: varint `(previous seq - seq) << 1 | 1`. It stands for an entry with the previous key whose rank is its sequence
-//! number. Only word indexes have repeats. There, most entries have the key of the one before and need one or two bytes.
+//! Repeat: varint `(previous seq - seq) << 1 | 1`. It stands for an entry with the previous key whose rank is its
+//! sequence number. Only word indexes have repeats. There, most entries have the key of the one before and need one
+//! or two bytes.
 //!
 //! After the entries: the common prefix, per restart the next four key bytes as a number (u32,
 //! zero-padded), per restart the u32 offset of its entry, the u32 length of the prefix, and the u32
@@ -95,7 +96,7 @@ impl BlockBuilder {
         self.restarts.is_empty()
     }
 
-    /// Passes the finished block to `take` and starts a new one with the same buffers.
+    /// Passes the finished block to `consume` and starts a new one with the same buffers.
     pub fn finish<T>(&mut self, take: impl FnOnce(&[u8]) -> T) -> T {
         let first_end = self.restart_key_ends.first().copied().unwrap_or(0);
         let common = shared_bytes(&self.restart_keys[..first_end], &self.last_key);
@@ -137,6 +138,7 @@ pub struct Block<'a> {
     entries: &'a [u8],
     /// The common prefix of all keys.
     prefix: &'a [u8],
+    /// For each restart, the four bytes of its key that follow `prefix`.
     heads: &'a [u8],
     restarts: &'a [u8],
 }
@@ -189,7 +191,7 @@ impl<'a> Block<'a> {
         }
     }
 
-    /// Decodes the entry at `*at` and advances `*at` past it.
+    /// Decodes the entry at `*offset` and advances `*offset` past it.
     #[inline(always)]
     fn decode(&self, at: &mut usize, last_seq: u64) -> Parsed<Raw<'a>> {
         let bytes = self.entries;

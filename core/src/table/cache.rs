@@ -1,17 +1,17 @@
-//! The block cache. It holds records and decompressed pieces of files, by file and offset. Its capacity in bytes is part
-//! of the memory budget. All collections share it.
+//! The block cache. It holds records and decompressed pieces of files, by file and offset. Its capacity in bytes is
+//! part of the memory budget. All collections share it.
 //!
 //! ```text
 //!   pools:    records │ frames │ tables │ tiles │ columns      ◀── shares ──┐
-//!                ▼        ▼        ▼        ▼        ▼  evicted          division
+//!                ▼        ▼        ▼        ▼        ▼  evicted        PoolShares
 //!   ghosts:    keys     keys     keys     keys     keys        ── missed hits ──┘
 //! ```
 //!
-//! Each [`Kind`] of pieces has a pool, and the cache learns how to divide its memory among them. Each pool has *ghosts*:
-//! the keys of the pieces that it would hold with more memory. A miss that finds a ghost is a *missed hit*. It earns its
-//! pool memory in proportion to the time that the miss costs. The other pools pay equal parts of it. The
-//! ghosts of all pools cover the same number of bytes. So the shares rest where more memory would save each pool the same
-//! time. A pool also gets memory that others leave free.
+//! A *piece* is one cached value. Each [`Kind`] of pieces has a pool, and the cache learns how to divide its memory
+//! among them. Each pool has *ghosts*: the keys of the pieces that it would hold with more memory. A miss that finds
+//! a ghost is a *missed hit*. It earns its pool memory in proportion to the time that the miss costs. The other pools
+//! pay equal parts of it. The ghosts of all pools cover the same number of bytes. So the shares converge to the point
+//! where more memory would save each pool the same time. A pool also gets memory that others leave free.
 //!
 //! The shares never add up to more than the capacity. A hit of a small piece takes no part in any of this.
 //! `docs/internals/decisions/cache.md` has the measurements.
@@ -60,18 +60,18 @@ fn ghost_bytes(capacity: u64) -> u64 {
 pub struct BlockCache {
     /// The pools of small pieces, indexed by `Kind`. Their own locks are taken after `budget`.
     pools: [PiecePool; COLUMNS],
-    /// Small pieces lock this for a missed hit, and after a step of inserts.
+    /// The shares of the pools. A small piece locks this on a missed hit, and when its insert starts a rebalance.
     budget: Mutex<Budget>,
     /// The number for the next file id. Ids are never reused, so the pieces of a replaced file
     /// cannot be found again.
     next_file: AtomicU64,
     /// The lookups that have found their piece, for the metrics.
     hits: StripedCounter,
-    /// The calls of `get` that have found nothing. `find` does not count its misses.
+    /// The calls of `get` that have found nothing. `probe` does not count its misses.
     misses: StripedCounter,
     /// The admission filter: a full cache prefers pieces that were missed twice.
     recent_misses: RecentKeys,
-    /// The bytes that were inserted since the pools were measured, and after how many they are measured again.
+    /// For each pool, the bytes that were inserted since its last rebalance.
     inserted_bytes: [AtomicU64; COLUMNS],
     /// The value of `inserted_bytes` at which the pools are measured. It is written under `budget`,
     /// and read without it.
@@ -80,7 +80,7 @@ pub struct BlockCache {
     /// under `budget`, and read without it.
     is_full: AtomicBool,
     /// The memory that memtables do not need at the moment. It is written under `budget`, and
-    /// `lend` compares it without the lock.
+    /// `set_lent_bytes` compares it without the lock.
     lent_bytes: AtomicU64,
 }
 
@@ -89,7 +89,7 @@ pub struct BlockCache {
 struct Budget {
     /// The capacity without lent memory.
     own_bytes: u64,
-    /// The shares that the pools should have. `apply` resizes the pools to them.
+    /// The shares that the pools should have. `apply_shares` resizes the pools to them.
     division: Division,
     /// The shares that the pools have at the moment.
     applied: PerPool,
@@ -188,14 +188,14 @@ impl BlockCache {
         !self.is_full.load(Relaxed)
     }
 
-    /// Notes that the block at `key` was needed and is not cached. Returns whether it was also among
-    /// the last `misses` ones. Then it is worth a place in a full cache.
+    /// Records a miss of `key`. Returns whether `key` was also among the last `recent_count` misses. If so, a full
+    /// cache should admit it.
     pub fn is_missed_again(&self, key: CacheKey, misses: u32) -> bool {
         self.recent_misses.note(key, misses)
     }
 
     /// Whether the piece at `key`, which was just missed, should be cached. A full cache takes a piece
-    /// that was also missed lately, and one in eight of the others. So pieces that are needed once
+    /// that was also missed recently, and one in eight of the others. So pieces that are needed once
     /// rarely replace others, and all that are needed often enter it.
     pub fn is_wanted(&self, key: CacheKey) -> bool {
         if self.has_room() || self.is_missed_again(key, u32::MAX) {
@@ -205,8 +205,8 @@ impl BlockCache {
         self.recent_misses.events().wrapping_mul(0x9e37_79b9) < u32::MAX / 8
     }
 
-    /// Stores `block` under `key`. Readers of columns offer each piece that they have missed, because their pool decides
-    /// itself what it takes.
+    /// Stores `block` under `key`. Readers of columns offer each piece that they have missed, because their pool
+    /// decides itself what it takes.
     pub fn insert(&self, key: CacheKey, block: Bytes) {
         let index = Kind::of(key) as usize;
         let weight = weight_of(&block);
@@ -219,15 +219,15 @@ impl BlockCache {
         pool.insert(key, block);
     }
 
-    /// Looks for memory for the pool of a small piece.
+    /// Tries to grow the pool of `key` before a piece of this weight is inserted.
     #[inline(never)]
     fn make_room(&self, key: CacheKey, weight: u64) {
         let kind = Kind::of(key);
         let mut budget = self.budget.lock();
         let pool = &self.pools[kind as usize];
         let needed = weight * pool.shards();
-        // Large pieces are too few for a sample, so each miss counts that soon follows another one. A piece that would
-        // need most of the cache earns nothing.
+        // Large pieces are too rare for the sampled ghosts, so each repeated miss counts as a missed hit. A piece
+        // that would need most of the cache earns nothing.
         let misses = (ghost_bytes(budget.own_bytes) / weight).clamp(16, u32::MAX.into()) as u32;
         if pool.is_large(weight)
             && needed < budget.division.capacity() / 4 * 3
@@ -252,7 +252,8 @@ impl BlockCache {
         budget.columns.insert(key, piece, share);
     }
 
-    /// Measures the pools, and gives one of them up to `wanted` free bytes from the free memory of the others.
+    /// Measures the pools, and gives one of them up to `free_bytes_target` free bytes from the free memory of the
+    /// others.
     fn fill_up(&self, budget: &mut Budget, pool: usize, wanted: u64) {
         let mut used = self.used(budget);
         for (used, gap) in used.iter_mut().zip(budget.gaps) {
@@ -310,7 +311,7 @@ impl BlockCache {
         self.resize(&mut budget);
     }
 
-    /// Applies a change of the capacity. Lent memory counts only up to half of `own_bytes`, which is the
+    /// Applies a change of the capacity. Lent memory counts only up to half of `base_capacity`, which is the
     /// memory of all memtables in the same budget. So a reduced capacity takes effect at once, although
     /// memtables keep their earlier budget until the next opening.
     fn resize(&self, budget: &mut Budget) {

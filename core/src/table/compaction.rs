@@ -90,7 +90,7 @@ impl CompactionOptions {
         }
     }
 
-    /// The pressure for this number of level-0 tables.
+    /// Whether writes are slowed or stopped at this number of level-0 tables.
     pub fn pressure(&self, level0_tables: usize) -> Pressure {
         match level0_tables {
             count if count >= self.level0_stop_tables => Pressure::Stop,

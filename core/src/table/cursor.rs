@@ -124,7 +124,7 @@ pub(crate) struct MemoryCursor {
     table: Arc<MemTable>,
     direction: Direction,
     keys: Vec<u8>,
-    /// Key range, rank, seq.
+    /// The copied entries. Their keys are concatenated in `keys`.
     slots: Vec<(usize, usize, u64, u64)>,
     at: usize,
     batch_entries: usize,

@@ -37,7 +37,7 @@ pub fn write_table(
     write_tables(&files, &mut take_number, level, entries, options, &CancelFlag::default())
 }
 
-/// Writes `entries` as tables on `level`, with numbers from `take_number`. Returns `closed`
+/// Writes `entries` as tables on `level`, with numbers from `allocate_number`. Returns `closed`
 /// soon after `cancel` is requested.
 pub fn write_tables(
     files: &TableFiles,

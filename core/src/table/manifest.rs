@@ -7,11 +7,10 @@
 //! u64, min_seq u64, max_seq u64, checksum u32, first key (u32 length, bytes), last key (the
 //! same). With the incompatible feature 1 the indexes follow: count u32, then per index id u32,
 //! built_seq u64, count u32 and its tables in the same form. With the incompatible feature 2 the erasures
-//! in the leaves below the watermark follow, see `encode_erasures`. With the incompatible feature 4 the ids of the indexes
-//! with `has_all_values` come before the erasures: count u32, then each id u32. The list counts only together with
-//! the incompatible feature 8. With the incompatible feature 16 the ids of those with `has_all_words` follow it in the
-//! same form. Last CRC-32C u32 over the whole body,
-//! seeded with the header's checksum and offset 64.
+//! in the leaves below the watermark follow, see `encode_erasures`. With the incompatible feature 4 the ids of the
+//! indexes with `has_all_values` come before the erasures: count u32, then each id u32. The list counts only together
+//! with the incompatible feature 8. With the incompatible feature 16 the ids of those with `has_all_words` follow it
+//! in the same form. Last CRC-32C u32 over the whole body, seeded with the header's checksum and offset 64.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -41,9 +40,10 @@ const FEATURE_INDEXES: u32 = 1;
 const FEATURE_ERASURES: u32 = 2;
 /// Incompatible feature flag of a manifest with indexes whose paths lead through arrays.
 const FEATURE_ELEMENTS: u32 = 4;
-/// Incompatible feature flag of a manifest in which these indexes also have the values behind names with dots.
+/// Incompatible feature flag of a manifest in which these indexes also have the values of fields with dots in their
+/// names.
 const FEATURE_DOTTED_NAMES: u32 = 8;
-/// Incompatible feature flag of a manifest with word indexes that have numbers and the words behind escapes.
+/// Incompatible feature flag of a manifest with word indexes that include numbers, and words that follow an escape.
 const FEATURE_ALL_WORDS: u32 = 16;
 
 /// The list of live tables.
@@ -70,10 +70,10 @@ pub struct IndexTables {
     pub built_seq: u64,
     /// The live tables, unordered.
     pub tables: Vec<TableMeta>,
-    /// Whether the tables have entries for values in the objects of arrays and behind names with dots. False if no path of
-    /// the index can reach such a value, so that earlier versions can read the manifest.
+    /// Whether the tables have entries for values in the objects of arrays, and in fields with dots in their names.
+    /// False if no path of the index can reach such a value, so that earlier versions can read the manifest.
     pub has_all_values: bool,
-    /// Whether this is a word index whose tables have numbers and the words behind escapes.
+    /// Whether this is a word index whose tables include numbers, and words that follow an escape.
     pub has_all_words: bool,
 }
 

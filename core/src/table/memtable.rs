@@ -1,11 +1,10 @@
 //! The in-memory table. Readers never wait for the thread that inserts entries.
 //!
-//! Entries that come alone are stored in a lock-free skip list. Entries of a large batch are sorted
-//! and stored as a chunk, an immutable array. Chunks are collected in runs, whose list is replaced as
-//! a whole. Whenever the newest runs have similar sizes, they are joined: chunks with growing keys are
-//! put next to each other, and others are merged. So a lookup searches the skip list and a few runs,
-//! and loading many records does not search the place of each. The merges move an entry about eight
-//! times before a flush. With chunks of one entry, they would move it too often.
+//! Single inserts go to a lock-free skip list. Entries of a large batch are sorted and stored as a chunk, an
+//! immutable array. Chunks are collected in runs, whose list is replaced as a whole. Whenever the newest runs have
+//! similar sizes, they are joined: chunks with growing keys are put next to each other, and others are merged. So a
+//! lookup searches the skip list and a few runs, and a bulk load needs no search for each record. The merges move an
+//! entry about eight times before a flush. With chunks of one entry, they would move it too often.
 //!
 //! Both store the first sixteen bytes of a key as two numbers. So most comparisons need only one
 //! cache line, and keys of up to sixteen bytes need no further memory.
@@ -113,9 +112,9 @@ impl PartialOrd for MemKey {
 /// A sorted map in memory with one writer at a time and any number of concurrent readers.
 #[derive(Debug, Default)]
 pub struct MemTable {
-    /// Entries that came alone or in small batches.
+    /// The entries of single inserts and small batches. The skip list needs no lock.
     entries: SkipMap<MemKey, u64>,
-    /// Entries that came in large batches, oldest run first.
+    /// The entries of large batches, oldest run first. Only the writer replaces the list.
     runs: ArcSwap<Vec<Arc<Run>>>,
     /// Number of entries in the runs.
     chunked: AtomicUsize,
@@ -164,7 +163,7 @@ impl MemTable {
                 hashes.push(filter::hash(key));
             }
         }
-        // Readers ask the filter first, so it gets the keys before the chunk is visible.
+        // Readers check the filter first, so it gets the keys before the chunk is visible.
         filter_bytes += self.presence.add_all(&hashes, self.len());
         self.add_chunk(fresh);
         if !has_filter && self.len() >= FIRST_KEYS {
@@ -191,8 +190,8 @@ impl MemTable {
         self.runs.store(Arc::new(runs));
     }
 
-    /// Adds an inserted key to the presence filter. The filter is created when the table has enough
-    /// keys, and then includes all earlier ones. Returns the additional memory.
+    /// Adds an inserted key to the Bloom filter. The filter is created when the table has enough keys, and then
+    /// includes all earlier ones. Returns the additional memory.
     fn note_presence(&self, key: &[u8]) -> u64 {
         let count = self.len();
         match count {
@@ -202,7 +201,7 @@ impl MemTable {
         }
     }
 
-    /// Creates the presence filter from all keys. Returns its memory.
+    /// Creates the Bloom filter from all keys. Returns its memory.
     fn begin_presence(&self) -> u64 {
         let runs = self.runs.load();
         let alone = self.entries.iter().map(|entry| key_bytes(entry.key()));
@@ -331,7 +330,7 @@ impl MemTable {
         }
     }
 
-    /// Calls `show` for up to `count` entries of the skip list in `direction`, starting at
+    /// Calls `on_entry` for up to `count` entries of the skip list in `direction`, starting at
     /// `boundary` or at the first or last entry.
     pub(crate) fn visit(
         &self,

@@ -47,7 +47,7 @@ pub struct Merge {
     sources: Vec<Cursor>,
     /// Sources that have an entry, as a binary heap. The first one is read next.
     heap: Vec<usize>,
-    /// The first source stays the first one for this many steps.
+    /// The top of the heap is known to stay on top for this many steps, so they need no comparison.
     lead: usize,
     direction: Direction,
     started: bool,
@@ -86,8 +86,8 @@ impl Merge {
     }
 
     /// [`Merge::step`] for a forward scan that needs only the sequence numbers of the newest entries
-    /// before `far`. If whole intervals of a table follow that precede all other sources, appends up
-    /// to `room` sequence numbers below `end_seq` of them, and moves to the entry after them.
+    /// before `end_bound`. If whole intervals of a table follow that precede all other sources, appends up
+    /// to `seqs_max` sequence numbers below `end_seq` of them, and moves to the entry after them.
     pub(crate) fn step_over(
         &mut self,
         far: Option<&Boundary<'_>>,
@@ -110,7 +110,7 @@ impl Merge {
         }
     }
 
-    /// Counts the intervals that follow in the first source and precede `far` and all other sources.
+    /// Counts the intervals that follow in the first source and precede `end_bound` and all other sources.
     fn intervals_ahead(&self, far: Option<&Boundary<'_>>) -> Result<usize> {
         let Some(&first) = self.heap.first() else { return Ok(0) };
         let Some(table) = self.sources[first].at_edge() else { return Ok(0) };

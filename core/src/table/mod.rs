@@ -4,7 +4,7 @@
 //! `rank` is at sequence number `seq`.
 //!
 //! ```text
-//!            insert                    newest, exact, scan
+//!            insert                get_newest, get_exact, scan
 //!              │                               │
 //!              ▼                               ▼
 //!          MemTable ── flush ──▶ level 0   ┌─ TableSet (one immutable version) ─┐
@@ -17,8 +17,8 @@
 //!
 //! Entries are ordered by key ascending (bytewise), then by rank *descending*. In a primary table
 //! the rank is the revision, so the newest revision of a key comes first. In an index table, and
-//! in all tables of a collection with personal keys, the rank is the sequence number. Like the database, tables are append-only: every (key, rank) is
-//! written once, nothing is overwritten or deleted, and a merge keeps all entries.
+//! in all tables of a collection with personal keys, the rank is the sequence number. Like the database, tables are
+//! append-only: every (key, rank) is written once, nothing is overwritten or deleted, and a merge keeps all entries.
 //!
 //! Invariants:
 //! - For one key, ranks increase with sequence numbers. Sources are searched from new to old:
@@ -85,7 +85,7 @@ pub const TABLE_KEY_BYTES_MAX: usize = 65_535;
 /// Levels of a collection. With a ratio of 8, the last level is 2^15 times as large as the first.
 pub const LEVEL_COUNT_MAX: usize = 7;
 
-/// The position of a key at some rank.
+/// The result of a lookup: the rank and the sequence number of the matching entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hit {
     /// The revision in a primary table, the sequence number in an index table.

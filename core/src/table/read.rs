@@ -6,13 +6,13 @@ use crate::disk::varint;
 
 const CUT: Malformed = Malformed("a number is cut off or longer than 64 bits");
 
-/// Reads the varint at `*at` and advances `*at` past it.
+/// Reads the varint at `*offset` and advances `*offset` past it.
 #[inline(always)]
 pub(crate) fn get_varint(bytes: &[u8], at: &mut usize) -> Parsed<u64> {
     varint::get(bytes, at).ok_or(CUT)
 }
 
-/// Reads `count` bytes at `*at` and advances `*at` past them.
+/// Reads `count` bytes at `*offset` and advances `*offset` past them.
 #[inline(always)]
 pub(crate) fn get_slice<'a>(bytes: &'a [u8], at: &mut usize, count: u64) -> Parsed<&'a [u8]> {
     let cut = Malformed("a length points past the end");
@@ -22,7 +22,7 @@ pub(crate) fn get_slice<'a>(bytes: &'a [u8], at: &mut usize, count: u64) -> Pars
     Ok(slice)
 }
 
-/// Reads a little-endian `u32` at `at`.
+/// Reads a little-endian `u32` at `offset`.
 #[inline]
 pub(crate) fn u32_at(bytes: &[u8], at: usize) -> Parsed<u32> {
     let end = at.checked_add(4).ok_or(CUT)?;
@@ -30,7 +30,7 @@ pub(crate) fn u32_at(bytes: &[u8], at: usize) -> Parsed<u32> {
     Ok(u32::from_le_bytes(slice.try_into().expect("four bytes")))
 }
 
-/// Reads a little-endian `u64` at `at`.
+/// Reads a little-endian `u64` at `offset`.
 #[inline]
 pub(crate) fn u64_at(bytes: &[u8], at: usize) -> Parsed<u64> {
     let end = at.checked_add(8).ok_or(CUT)?;

@@ -23,7 +23,7 @@ use crate::error::{Error, Result, Storage};
 
 const ENDS_EARLY: &str = "the table ends early";
 
-/// What is kept of a piece that was read from disk.
+/// What a read of a table does to the block cache and to the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Keep {
     /// For lookups and scans: the piece enters the block cache, because it will probably be needed
@@ -101,9 +101,9 @@ impl Table {
         Ok(is_in_range && self.lookup(key, seq, u64::MAX, false)?.is_some_and(|hit| hit.seq == seq))
     }
 
-    /// The first entry of `key` with a rank of at most `rank_max` and a sequence number below
-    /// `end_seq`. `is_last` says that no other table can contain the key. Then it is probably in this
-    /// one, and the filter is only asked before a block is read from disk.
+    /// The first entry of `key` with a rank of at most `rank_max` and a sequence number below `end_seq`.
+    /// `is_last_candidate` means that no further table can contain the key. Then it is probably in this one, and the
+    /// filter is only checked before a block is read from disk.
     pub(crate) fn lookup(
         &self,
         key: &[u8],
@@ -253,7 +253,7 @@ impl Table {
         self.read(Place { offset: footer.index_offset, bytes: footer.index_bytes }, keep)
     }
 
-    /// The raw bytes of the frame at `place`, from the cache or from disk.
+    /// The raw bytes of the frame at `handle`, from the cache or from disk.
     #[inline]
     pub(crate) fn read(&self, place: Place, keep: Keep) -> Result<Bytes> {
         match self.cache.get((self.file_id, place.offset)) {
@@ -262,7 +262,7 @@ impl Table {
         }
     }
 
-    /// Reads the raw bytes of the frame at `place` from disk.
+    /// Reads the raw bytes of the frame at `handle` from disk.
     pub(crate) fn read_disk(&self, place: Place, keep: Keep) -> Result<Bytes> {
         self.load(place, keep).inspect_err(|error| self.files.pool().damages().note(error))
     }

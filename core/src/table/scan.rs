@@ -17,7 +17,7 @@ pub struct Scan {
 }
 
 impl Scan {
-    /// A scan over `merge`. If that is an error, the first call of the iterator returns it. `far` is
+    /// A scan over `merge`. If that is an error, the first call of the iterator returns it. `end_bound` is
     /// the bound at which the scan ends.
     pub(super) fn new(
         merge: Result<Merge>,

@@ -112,7 +112,7 @@ impl TableSet {
         levels.map(|tables| tables.iter().map(|table| table.meta()).collect()).collect()
     }
 
-    /// This version with `fresh` as the active memtable.
+    /// This version with `active` as the active memtable.
     pub fn with_memtable(&self, fresh: Arc<MemTable>) -> Self {
         let mut memtables = Vec::with_capacity(self.memtables.len() + 1);
         memtables.push(fresh);
@@ -221,7 +221,7 @@ impl TableSet {
         })
     }
 
-    /// Calls `ask` for the tables that can contain `key`, newest first, until it returns an entry.
+    /// Calls `lookup` for the tables that can contain `key`, newest first, until it returns an entry.
     /// Its second argument is true for the last of these tables.
     fn find_in_tables(
         &self,
@@ -299,8 +299,8 @@ impl TableSet {
         Scan::new(merge, far, end_seq, direction)
     }
 
-    /// The entries of `key` with sequence numbers below `end_seq`: those with ranks from `rank` down, or in reverse those
-    /// with ranks from `rank` up.
+    /// The entries of `key` with sequence numbers below `end_seq`: those with ranks from `rank` down, or in reverse
+    /// those with ranks from `rank` up.
     pub fn scan_ranks(&self, key: &[u8], rank: u64, end_seq: u64, reverse: bool) -> Scan {
         let (start, direction) = match (reverse, rank.checked_sub(1)) {
             (false, _) => (Boundary::at(key, rank), Direction::Forward),

@@ -39,7 +39,7 @@ pub struct Sorter {
 }
 
 impl Sorter {
-    /// A sorter without entries. Its merges use up to `reading_bytes_max` of memory for their inputs,
+    /// A sorter without entries. Its merges use up to `read_memory_bytes_max` of memory for their inputs,
     /// or what two runs need.
     pub fn new(
         files: Arc<TableFiles>,
@@ -156,6 +156,7 @@ impl Runs {
         None
     }
 
+    /// Removes all runs that were merged this often, and returns their tables together.
     fn take(&mut self, merges: u32) -> Run {
         let runs = std::mem::take(&mut self.runs);
         let (taken, kept): (Vec<Run>, _) = runs.into_iter().partition(|run| run.merges == merges);

@@ -16,7 +16,7 @@ use crate::disk::header::HEADER_BYTES;
 use crate::error::{Error, Result};
 
 impl Table {
-    /// Verifies the whole file and passes every entry to `each`, in order. An error contains the
+    /// Verifies the whole file and passes every entry to `on_entry`, in order. An error contains the
     /// file and the offset of the fault.
     pub fn verify(&self, each: &mut dyn FnMut(EntryRef<'_>) -> Result<()>) -> Result<()> {
         let footer = self.read_footer()?;

@@ -22,11 +22,11 @@ use crate::proof::Erasures;
 
 /// Bytes buffered before a write.
 const WRITE_BYTES: usize = 256 << 10;
-/// Length at which each key counts at least. Similar keys need fewer bytes in the file, but eight
-/// bytes of memory until the filter is written. So this memory is at most half of `table_bytes_max`.
+/// Each key counts as at least this many bytes of a table. Similar keys need fewer bytes in the file, but eight bytes
+/// of memory until the filter is written. So this memory is at most half of `table_bytes_max`.
 const KEY_BYTES_MIN: u64 = 16;
 
-/// Entries that are not written to new tables, because their records were erased.
+/// Drops the entries of erased records when new tables are written, like a compaction filter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Omitted {
     /// The erasures.
@@ -54,7 +54,7 @@ pub struct TableOptions {
     /// Length at which a new table begins. A compaction rewrites at least one table. Tables with very
     /// similar keys end earlier, after one key per 16 bytes of this length.
     pub table_bytes_max: u64,
-    /// Entries of erased records, if these are left out.
+    /// If set, the entries of erased records are not written.
     pub omitted: Option<Omitted>,
 }
 

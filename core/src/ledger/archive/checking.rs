@@ -1,5 +1,5 @@
-//! Compares the objects that a stub names with its hashes, before something relies on them: a backup, a new place, or the deletion of
-//! other objects.
+//! Checks the objects of a stub against its hashes. This runs before a backup refers to them, before a stub names a
+//! new object store, and before other objects are deleted.
 
 use std::collections::BTreeMap;
 
@@ -24,17 +24,17 @@ pub enum Depth {
     Content,
 }
 
-/// A shelf that a ledger uses or can use.
+/// An archive prefix that a ledger uses, or would use after it has archived the segment.
 #[derive(Clone, Debug)]
 pub struct UsedShelf {
-    /// The address of the place in its stub. `None` for a local segment.
+    /// The address of the object store, from the stub. `None` for a local segment.
     pub address: Option<String>,
-    /// The last part of its folder.
+    /// The last path component of the prefix.
     pub name: String,
 }
 
 impl Shelf {
-    /// Returns `corrupt` unless the shelf has the objects of `stub`.
+    /// Returns `corrupt` unless the prefix has the objects of `stub`.
     pub(super) fn check(&self, stub: &Stub, depth: Depth) -> Result<()> {
         let lengths: BTreeMap<String, u64> = self.place.list(&self.folder)?.into_iter().collect();
         stub.objects.iter().try_for_each(|object| {
@@ -46,7 +46,8 @@ impl Shelf {
         })
     }
 
-    /// How many objects of `stub` it has, as far as their lengths and one chunk show, and of how many it has a later generation.
+    /// Counts the objects of `stub` under this prefix. Returns how many match, judged by their lengths and by one
+    /// chunk, and how many have a later generation.
     pub(super) fn count_copies(&self, stub: &Stub) -> Result<(usize, usize)> {
         let lengths: BTreeMap<String, u64> = self.place.list(&self.folder)?.into_iter().collect();
         let name = |it: &Object| self.object_name(&it.seqs(), it.generation);
@@ -78,11 +79,11 @@ impl Shelf {
 }
 
 impl Ledger {
-    /// The shelves of all finished segments.
+    /// The prefixes of all finished segments.
     pub fn shelves(&self) -> Result<Vec<UsedShelf>> {
         let store = &*self.store;
         let archived = self.store.archived();
-        // No segment returns meanwhile.
+        // The lock keeps other threads from unarchiving a segment meanwhile.
         let _turn = archived.stubs.turn.lock();
         let view = store.current();
         let shelf = |place: usize| {
@@ -96,8 +97,9 @@ impl Ledger {
         (0..view.finished.len()).map(shelf).collect()
     }
 
-    /// Reads the newest objects of all archived segments, and compares them with the log. Returns their shelves, and their number.
-    /// With `mends`, an object of which only an older generation is left is made again.
+    /// Reads the newest objects of all archived segments, and compares them with the log. Returns their prefixes and
+    /// the number of objects. With `should_repair`, it recreates each object of which only an older generation is
+    /// left.
     pub fn check_objects(&self, mends: bool, cancel: &dyn Cancel) -> Result<(Vec<UsedShelf>, u64)> {
         let archived = self.store.archived();
         let store = &*self.store;
@@ -110,7 +112,7 @@ impl Ledger {
             let trailer = &stub.outline.trailer;
             // The older object may be the last one with this document.
             archived.check_not_lost(trailer.first_seq, trailer.end_seq)?;
-            // A purge has given up a lost object, and nothing of it is left that a deletion could harm.
+            // A purge can abandon a lost object. No generation of it exists then, so there is nothing to check.
             let is_given_up =
                 |it: &Object| it.is_purged() && newest(&listing, &it.seqs()).is_none();
             for object in stub.objects.iter().filter(|it| !is_given_up(it)) {
@@ -127,7 +129,7 @@ impl Ledger {
 }
 
 impl ArchivedSegments<'_> {
-    /// Whether `shelf` has sound objects for all leaves of `stub`, without its erased documents.
+    /// Whether `prefix` has intact objects for all leaves of `stub`, without its erased documents.
     pub(super) fn has_whole_segment(&self, shelf: &Shelf, stub: &Stub) -> Result<bool> {
         let mut listing = shelf.list()?;
         let due = &stub.missing();
@@ -143,7 +145,7 @@ impl ArchivedSegments<'_> {
         Ok(seq == trailer.end_seq)
     }
 
-    /// Makes the objects of segment `number` again that an operator has replaced by a copy from before an erasure.
+    /// Recreates the objects of segment `number` that an operator has replaced with a copy from before an erasure.
     fn mend_objects(&self, number: u32) -> Result<()> {
         let _turn = self.stubs.turn.lock();
         if !self.contains(&self.store.current(), number)? {
@@ -160,7 +162,7 @@ impl ArchivedSegments<'_> {
             }
             let missing = Positions::from_runs(object.missing.iter().copied());
             let due = &if object.is_purged() { Positions::all() } else { missing };
-            // Other replicas know the hashes of the lost generation, so its name must not return with other bytes.
+            // Other replicas know the hashes of the lost generation, so its name must not be reused for other bytes.
             let generation_min = object.generation.saturating_add(1);
             let demand = Demand {
                 due,

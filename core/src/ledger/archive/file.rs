@@ -1,5 +1,5 @@
-//! An archived segment as a file that can be read: the header of its stub, the blocks of its chunks, and a footer that finds
-//! these chunks. So all readers of a ledger work without knowing the archive.
+//! Presents an archived segment as a read-only file: the header of its stub, the blocks of its chunks, and a footer
+//! that indexes these chunks. So the readers of a ledger need not know about the archive.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -37,9 +37,9 @@ struct ArchivedFile {
     trailer: Trailer,
     /// Fetches and caches the chunks. With `None`, a read of a block fails with `unsupported`.
     archive: Option<Arc<Archive>>,
-    /// Where it reports that its objects were replaced.
+    /// A fetch adds this segment here if it finds that a later generation has replaced an object.
     replaced: Arc<Mutex<Replaced>>,
-    /// A search among the segments needs only their trailers. So the rest is read when it is needed.
+    /// Loaded on first use, because a search among the segments needs only their trailers.
     layout: OnceLock<Layout>,
     /// The location of the objects. The first fetch resolves it.
     shelf: OnceLock<Shelf>,
@@ -91,7 +91,7 @@ impl Layout {
 }
 
 impl ArchivedSegments<'_> {
-    /// Returns the file that readers use instead of `file`, which was just opened at `path`. This is another one for a stub.
+    /// Returns a virtual segment file if `file`, just opened at `path`, is a stub. Otherwise returns `file` itself.
     pub(in crate::ledger) fn through_stub(
         &self,
         path: &Path,
@@ -118,7 +118,8 @@ impl ArchivedSegments<'_> {
         self.file(number, file, followed)
     }
 
-    /// The archived segment `number`, whose stub is `local`. `stub` replaces the content of this file.
+    /// Opens the archived segment `number` as a virtual file. If `stub` is given, it overrides the content of
+    /// `stub_file`.
     pub(super) fn file(
         &self,
         number: u32,
@@ -183,7 +184,8 @@ impl ArchivedFile {
         Ok(copy_from(&blocks, offset - at.offset, buf))
     }
 
-    /// Fetches the chunk `at` with one request, and returns its blocks. A scan gets the rest of the object too.
+    /// Fetches the chunk at `location` with one request, and returns its blocks. During a scan, the same request also
+    /// fetches and caches the rest of the object.
     fn fetch(&self, archive: &Archive, stub: &Stub, object: &Object, at: Located) -> Result<Bytes> {
         let shelf = match self.shelf.get() {
             Some(shelf) => shelf,

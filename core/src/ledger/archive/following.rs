@@ -1,7 +1,9 @@
-//! Lets a ledger read objects that another copy of the database has replaced: the leader of its group, or the owner of the archive.
+//! Refreshes stubs in memory after another copy of the database has replaced their objects. That copy is the leader
+//! of the group, or the owner of the archive.
 //!
-//! The new generation has the same leaves, so it takes the place of the old one in memory. No file changes. A document that it lacks
-//! without an erasure in this log is *lost*: reading it fails, so that a write to the archive cannot hide a record.
+//! The new generation has the same leaves, so it takes the place of the old one in memory. No file changes. A
+//! document that it lacks without an erasure in this log is *lost*: reading it fails, so that a write to the archive
+//! cannot hide a record.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -18,31 +20,31 @@ use crate::proof::Positions;
 
 pub(in crate::ledger) const REPLACED: &str = "an erasure has replaced this object, and it has the erased documents; `blockdb archive --clean --yes` deletes it";
 
-/// The segments whose objects readers have found replaced.
-/// The mutex `Stubs::replaced` guards them.
+/// The segments in which readers have found replaced objects. The mutex `StubState::stale_segments` guards them.
 #[derive(Debug, Default)]
 pub(super) struct Replaced {
-    /// Readers add the numbers of segments. `follow_replaced` takes them, and holds the mutex until
-    /// it has followed all.
+    /// Readers add the numbers of segments. `refresh_stale` takes them, and holds the mutex until it has refreshed
+    /// all.
     pub numbers: BTreeSet<u32>,
     /// Why the new objects cannot be used. The next reader that needs them returns it.
     pub failure: Option<Error>,
 }
 
-/// What the newest objects of a ledger lack.
+/// The documents that are missing from the newest objects of a ledger.
 #[derive(Clone, Debug, Default)]
 pub struct Followed {
     /// The leaves without a document.
     pub missing: Positions,
-    /// Those of them that had one in the objects which the stubs name.
+    /// The leaves that have lost their document since the stubs on disk were written.
     pub missing_since: Positions,
     /// Whether the collection was purged.
     pub is_purged: bool,
 }
 
 impl Ledger {
-    /// Lets this handle read the newest objects, for a ledger in a backup or in a recovered replica. The caller logs an erasure for what
-    /// they lack. Segments for which `is_lost` accepts the error are left as they are.
+    /// Switches this handle to the newest objects, for a ledger in a backup or in a recovered replica. The caller
+    /// logs an erasure for the missing documents. A segment is skipped if it fails with an error for which `is_lost`
+    /// is true.
     pub fn follow_archive(&self, is_lost: &dyn Fn(&Error) -> bool) -> Result<Followed> {
         let archived = self.store.archived();
         let store = &*self.store;
@@ -68,12 +70,13 @@ impl Ledger {
         Ok(followed)
     }
 
-    /// Notes that the collection is purged. This explains each document that its objects lack.
+    /// Marks the collection as purged. After that, a missing document is not an error.
     pub fn note_purge(&self) {
         self.store.archived().stubs.is_purged.store(true, Ordering::Release);
     }
 
-    /// Adds what the objects of this log in `to` lack, if no stub names them. Other replicas have sent them.
+    /// Adds to `report` the documents that are missing from objects in `destination` which no stub names. Other
+    /// replicas have uploaded these objects.
     pub fn follow_unused(&self, to: &Destination, followed: &mut Followed) -> Result<()> {
         let archived = self.store.archived();
         let archived_end = self.archived_end()?;
@@ -109,7 +112,8 @@ impl ArchivedSegments<'_> {
         followed.map_or_else(|| self.stub(number).map(Arc::new), Ok)
     }
 
-    /// Follows the objects that readers have found replaced. Returns true if this has failed: the repeated read then returns the cause.
+    /// Refreshes the segments that readers have reported as stale. Returns true on failure: the repeated read then
+    /// returns the cause.
     pub(in crate::ledger) fn follow_replaced(&self) -> bool {
         let mut replaced = self.stubs.replaced.lock();
         let numbers = std::mem::take(&mut replaced.numbers);
@@ -122,13 +126,14 @@ impl ArchivedSegments<'_> {
         followed.map_err(|error| replaced.failure = Some(error)).is_err()
     }
 
-    /// Follows the objects of segment `number` before it is verified, if it is archived. Returns the objects that completed erasures have
-    /// deleted, and that are there again.
+    /// Refreshes segment `number` before it is verified, if it is archived. Returns the paths of objects that a
+    /// completed erasure has deleted, but that exist again.
     pub(in crate::ledger) fn follow_to_verify(&self, number: u32) -> Result<Vec<PathBuf>> {
         if !self.contains(&self.store.current(), number)? {
             return Ok(Vec::new());
         }
-        // In this order, because records are shown again after their older objects were deleted.
+        // Read the hidden records before the listing: an erasure unhides its records only after it has deleted the
+        // older objects.
         let Stub { outline, mut objects } = self.stub(number)?;
         let archive = self.archive()?;
         objects.retain(|it| match it.is_purged() {
@@ -145,7 +150,8 @@ impl ArchivedSegments<'_> {
         Ok(objects.iter().flat_map(|object| shelf.older_paths(&listing, object)).collect())
     }
 
-    /// Lets readers see the newest objects of the archived segment `number`. Returns their shelf, its objects, and their stub.
+    /// Lets readers see the newest objects of the archived segment `number`. Returns their prefix, its objects, and
+    /// their stub.
     pub(super) fn follow_segment(&self, number: u32) -> Result<(Shelf, Listing, Arc<Stub>)> {
         let file_id =
             || self.store.segment(&self.store.current(), number as usize - 1).map(|it| it.file_id);
@@ -153,11 +159,12 @@ impl ArchivedSegments<'_> {
         let stub = self.read_stub(number)?;
         let shelf = Shelf::of_stub(self.archive()?, &stub)?;
         let mut listing = shelf.list()?;
+        // Validate the newest generation of each object, and collect its erased documents.
         let mut objects = stub.objects.clone();
         let mut lost = Positions::default();
         let mut is_changed = false;
         for object in &mut objects {
-            // The objects of an earlier move can have a later generation, and yet documents that were erased since.
+            // The objects of an earlier upload can have a later generation, and yet documents that were erased since.
             let due = &Positions::from_runs(object.missing.iter().copied());
             if newest(&listing, &object.seqs()) > Some(object.generation)
                 && let Some(next) = self.settle_stubbed(
@@ -179,8 +186,9 @@ impl ArchivedSegments<'_> {
         let newer = Arc::new(Stub::new(stub.outline.clone(), objects));
         let segment = self.segment_of(number, &newer, self.summary(number)?.stub_bytes);
 
+        // Publish the new stub to readers.
         let appender = &mut *self.store.lock();
-        // Otherwise an erasure has stored these objects or later ones meanwhile.
+        // If the file id has changed, an erasure has meanwhile stored these objects or later ones.
         if file_id()? == before {
             let _replacing = self.store.replacing.lock();
             self.store.hidden.lose(&lost);

@@ -1,5 +1,5 @@
-//! Segments whose blocks are in an archive. A small *stub* takes the place of such a segment's file, and readers see the
-//! segment through it as before.
+//! Segments whose blocks are in an archive. A small *stub* takes the place of such a segment's file, and readers see
+//! the segment through it as before.
 //!
 //! ```text
 //!   blockchain_000007.dat (stub)                  archive
@@ -11,7 +11,7 @@
 //! | object | whole blocks with about 8 MiB before compression. An erasure writes one again |
 //! | chunk | whole blocks of an object with at least 128 KiB. A read fetches one, and compares it with its hash in the stub |
 //! | generation | the number of an object among those with the same leaves. The next one lacks more documents, or has another key |
-//! | shelf | the objects of one segment. Its name follows from the log, so all replicas find it without asking each other |
+//! | prefix | the folder with the objects of one segment. All replicas derive the same name for it from the log |
 //!
 //! Invariants:
 //! - A stub names only objects that this process has read back and compared with the tree.
@@ -61,11 +61,11 @@ pub use whole::WholeObject;
 /// The state of a ledger's archived segments in memory.
 #[derive(Debug, Default)]
 pub(super) struct Stubs {
-    /// Locked while objects or stubs change. Lock it before `rewriting`.
+    /// Locked while objects or stubs change. Lock it before `rewrite_lock`.
     turn: Mutex<()>,
-    /// The stubs that replace those in the files (`following.rs`).
+    /// Stubs that name newer objects than the stub files do, by segment number. Readers prefer them (`refresh.rs`).
     followed: Mutex<BTreeMap<u32, Arc<stub::Stub>>>,
-    /// Locked while objects are followed for readers. Lock it before the appender.
+    /// The segments that readers want refreshed. It stays locked during the refresh. Lock it before the appender.
     replaced: Arc<Mutex<following::Replaced>>,
     /// Whether the collection is purged. Then no document counts as lost.
     is_purged: AtomicBool,
@@ -78,21 +78,21 @@ pub(super) struct ArchivedSegments<'a> {
     stubs: &'a Stubs,
 }
 
-/// Where the segments of one ledger move.
+/// The location to which the segments of one ledger are uploaded.
 #[derive(Clone, Debug)]
 pub struct Destination {
-    /// The place.
+    /// The bucket or folder of the archive.
     pub place: Arc<Place>,
-    /// The folder with the shelves of this ledger.
+    /// The folder with the prefixes of this ledger.
     pub folder: String,
 }
 
 /// The archived segments of a ledger.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ArchivedPart {
-    /// The address of the oldest one.
+    /// The address of the object store that has the oldest segment.
     pub place: String,
-    /// Their number.
+    /// The number of archived segments.
     pub segments: u32,
     /// The number of their leaves.
     pub end_seq: u64,
@@ -123,7 +123,8 @@ impl Ledger {
         Ok(self.store.archived().last_trailer()?.map_or(0, |last| last.end_seq))
     }
 
-    /// Empties the cache of the archive if this ledger uses it. So a verification that begins now fetches each object again.
+    /// Empties the cache of the archive if this ledger uses it. So a verification that begins now fetches each object
+    /// again.
     pub(super) fn forget_chunks(&self) {
         // The verification itself reports an error.
         let has_chunks = self.archived_end().map_or(true, |end_seq| end_seq > 0);
@@ -190,8 +191,8 @@ impl Ledger {
         })
     }
 
-    /// The positions between which the first leaf at or after `time_us` is, as far as the stubs tell it. The range is within one
-    /// chunk, or it begins after all archived segments and ends with `u64::MAX`.
+    /// Narrows down the position of the first leaf at or after `time_us`, using only the stubs. The range is within
+    /// one chunk, or it begins after all archived segments and ends with `u64::MAX`.
     pub fn seqs_around(&self, time_us: i64) -> Result<Range<u64>> {
         let store = &*self.store;
         let archived = self.store.archived();
@@ -222,7 +223,7 @@ impl<'a> ArchivedSegments<'a> {
         })
     }
 
-    /// The number of the first `count` segments for which `is_before` is true. These must come first.
+    /// Finds by binary search how many of the first `count` segments satisfy `is_before`. These must come first.
     fn count_segments(
         &self,
         view: &View,
@@ -269,8 +270,8 @@ impl<'a> ArchivedSegments<'a> {
         Ok(segment.filter(|segment| segment.archived.is_some()))
     }
 
-    /// The hashes of the leaves from `seq` to the end of their segment, if it is archived and its stub has them. So the tree
-    /// continues after a segment without the archive.
+    /// The hashes of the leaves from `seq` to the end of their segment, if it is archived and its stub has them. So
+    /// the tree continues after a segment without the archive.
     pub(super) fn stubbed_hashes(&self, view: &View, seq: u64) -> Result<Option<Vec<Hash>>> {
         let Some(segment) = self.segment_at(view, seq)? else { return Ok(None) };
         let end_seq = segment.trailer.end_seq;

@@ -1,11 +1,11 @@
-//! Moves a segment to the archive, and back.
+//! Uploads a segment to the archive, and downloads it again.
 //!
 //! ```text
 //!   for each object: hash the local blocks ──▶ create it, unless it exists ──▶ read it back ──▶ then the stub replaces the file
 //! ```
 //!
-//! A crash leaves the local file or the stub. The next attempt uses the objects that are there. Readers and the writer continue
-//! all the time. If an erasure reaches the segment meanwhile, the move is given up, and begins again after the erasure.
+//! A crash leaves the local file or the stub. The next attempt reuses the objects that exist. Readers and the writer
+//! continue. If an erasure affects the segment meanwhile, the upload is cancelled, and restarts after the erasure.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -31,28 +31,28 @@ use crate::ledger::tree::levels::SegmentKind;
 use crate::ledger::view::Segment;
 use crate::proof::{Frontier, Positions};
 
-/// How a segment moves to the archive.
+/// The options for archiving a segment.
 pub struct Sending<'a> {
-    /// Where it moves.
+    /// The object store and the folder that get the objects.
     pub to: &'a Destination,
     /// Whether this ledger creates objects. Otherwise it waits until another replica has created all of them.
     pub creates: bool,
     /// Whether objects may lack documents whose erasures this ledger does not have yet.
     pub awaits_erasures: bool,
-    /// Whether it replaces objects of an earlier move that lack the master key of the folder.
+    /// Whether it replaces objects of an earlier upload that lack the master key of the folder.
     pub renews_keys: bool,
-    /// Called between the steps. An error ends the move.
+    /// Called between the steps. An error ends the upload.
     pub cancel: &'a dyn Cancel,
 }
 
-/// A move to the archive in progress.
+/// The state of one segment's upload.
 struct Move<'a> {
     store: &'a Store,
     sending: &'a Sending<'a>,
     segment: Arc<Segment>,
     shelf: Shelf,
     listing: Listing,
-    /// The header of the objects that this move creates.
+    /// The header of the objects that this upload creates.
     header: Header,
     window: Window,
     /// The next block in the file, and the tree before it.
@@ -64,8 +64,8 @@ struct Move<'a> {
 }
 
 impl Ledger {
-    /// Moves the finished segment `number` to the archive. It must be durable, and so must a block after it. Returns false if
-    /// this has to wait for another replica or for an erasure.
+    /// Moves the finished segment `number` to the archive. It must be durable, and so must a block after it. Returns
+    /// false if this has to wait for another replica or for an erasure.
     pub fn send_segment(&self, number: u32, sending: &Sending<'_>) -> Result<bool> {
         let store = &*self.store;
         let archived = self.store.archived();
@@ -96,8 +96,8 @@ impl Ledger {
         }
     }
 
-    /// Replaces the stub of the last archived segment by its blocks. The objects stay in the archive. Returns false if no segment
-    /// is archived, or if this has to wait for an erasure.
+    /// Replaces the stub of the last archived segment by its blocks. The objects stay in the archive. Returns false
+    /// if no segment is archived, or if this has to wait for an erasure.
     pub fn bring_back(&self, cancel: &dyn Cancel) -> Result<bool> {
         let store = &*self.store;
         let archived = self.store.archived();
@@ -109,8 +109,8 @@ impl Ledger {
         archived.bring_back(last.number, stub, cancel)
     }
 
-    /// Names `place` in the stubs of the segments whose objects the operator has copied there, after it has compared these with
-    /// their hashes. The first stub changes last, so an interrupted call continues.
+    /// Names `object_store` in the stubs of the segments whose objects the operator has copied there, after it has
+    /// compared these with their hashes. The first stub changes last, so an interrupted call continues.
     pub fn readdress(&self, place: &Arc<Place>, cancel: &dyn Cancel) -> Result<()> {
         let store = &*self.store;
         let archived = self.store.archived();
@@ -137,7 +137,7 @@ impl Ledger {
             match shelf.check(&stub, Depth::Content) {
                 Err(error) if error.code() == Code::Corrupt => {
                     match archived.has_whole_segment(&shelf, &stub) {
-                        // These are not copies. An earlier move has left them.
+                        // The objects are valid, but they are left from an earlier upload, and are not copies.
                         Ok(true) => break,
                         Err(other) if other.code() != Code::Corrupt => return Err(other),
                         _ => {
@@ -163,6 +163,7 @@ impl Move<'_> {
         let trailer = self.segment.trailer;
         let previous_hash =
             self.window.head(self.offset, trailer.footer_offset)?.header().previous_hash;
+        // Upload the blocks, one object at a time.
         let mut objects = Vec::new();
         while self.offset < trailer.footer_offset {
             self.sending.cancel.check()?;
@@ -175,6 +176,7 @@ impl Move<'_> {
             let Some(object) = self.send(&blocks, &facts)? else { return Ok(false) };
             objects.push(object);
         }
+        // Replace the local file with a stub.
         let first = first_kept_hash(trailer.first_seq..trailer.end_seq);
         let outline = Outline {
             trailer,
@@ -193,7 +195,7 @@ impl Move<'_> {
         archived.put_stub(self.segment.number, &Stub::new(outline, objects)).map(|()| true)
     }
 
-    /// Whether the file of the segment is the one with which the move began.
+    /// Whether the file of the segment is the one with which the upload began.
     fn is_unchanged(&self) -> Result<bool> {
         let view = self.store.current();
         let now = self.store.segment(&view, self.segment.number as usize - 1)?;
@@ -202,7 +204,7 @@ impl Move<'_> {
 
     /// Whether no erasure has reached the blocks so far.
     fn may_continue(&self) -> Result<bool> {
-        // In this order, because records are shown again after their file was replaced.
+        // Check the hidden records first: an erasure unhides its records only after it has replaced their file.
         let mut runs = self.present.runs().iter();
         Ok(!runs.any(|(first, last)| self.store.hidden.meets(*first, last + 1))
             && self.is_unchanged()?)
@@ -232,8 +234,8 @@ impl Move<'_> {
         Ok((blocks, facts))
     }
 
-    /// Makes sure that the archive has an object with these blocks, and returns its entry. `None` if another replica has to
-    /// change it first.
+    /// Makes sure that the archive has an object with these blocks, and returns its entry. `None` if another replica
+    /// has to change it first.
     fn send(&mut self, blocks: &[Block], facts: &Facts) -> Result<Option<Object>> {
         let archived = self.store.archived();
         let shelf = &self.shelf;
@@ -244,6 +246,7 @@ impl Move<'_> {
             // Another replica may have sent it and erased from it since the list was made.
             self.listing = shelf.list()?;
         }
+        // Read the newest generation back, and compare it with the local blocks.
         let mut may_lack = facts.missing.clone();
         match self.sending.awaits_erasures {
             true => may_lack = Positions::all(),
@@ -292,7 +295,8 @@ impl Move<'_> {
 }
 
 impl ArchivedSegments<'_> {
-    /// Replaces the stub of segment `number` by the blocks that `stub` names. The caller has the turn.
+    /// Replaces the stub of segment `number` with the blocks that `stub` names. The caller holds `update_lock`.
+    /// Returns false if an erasure is pending in the segment.
     pub(super) fn bring_back(
         &self,
         number: u32,
@@ -308,7 +312,8 @@ impl ArchivedSegments<'_> {
         let local = self.store.pool().vfs().open(&path, Access::Read).during("open", &path)?;
         let file = self.file(number, local, Some(stub))?;
         let window = Window::new(file, path, STREAM_BYTES)?;
-        // An erasure or a purge that has passed over the stub must find it again, with the objects.
+        // An erasure or a purge that has skipped the stub will come back for its objects. So the stub must stay in
+        // that case.
         let mut rewriting = None;
         let replaced = self.replace_finished(number, |temporary| {
             let segment = self.write_blocks(number, window, trailer, temporary, cancel)?;

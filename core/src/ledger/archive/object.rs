@@ -1,4 +1,5 @@
-//! The bytes of an object, and its entry in a stub. An object describes itself, so a replica can check one that another has sent.
+//! The bytes of an object, and its entry in a stub. An object describes itself, so a replica can check one that
+//! another has sent.
 
 use std::io;
 use std::ops::Range;
@@ -23,9 +24,10 @@ use crate::ledger::read::window::{HOP_BYTES, Window};
 use crate::proof::{Hash, Positions};
 
 const MAGIC: [u8; 8] = *b"BDBARCH1";
-/// The magic and a wrapped key are shorter.
+/// An upper bound for the length of the magic and a wrapped key.
 pub(super) const HEADER_BYTES_MAX: u64 = 512;
-/// An object ends with the block that gives it this size before compression. It is in memory while it is sent or erased.
+/// An object ends with the block that gives it this size before compression. It is in memory while it is sent or
+/// erased.
 const OBJECT_BYTES: u64 = 8 << 20;
 /// A full object has at most so many chunks.
 const CHUNKS_OF_OBJECT: u64 = 64;
@@ -81,14 +83,14 @@ pub(super) struct Header {
     pub key: Option<BackupKey>,
 }
 
-/// An object that was taken apart.
+/// The decoded parts of an object.
 pub(super) struct Unpacked {
     pub header: Header,
     pub chunks: Vec<Chunk>,
     pub blocks: Vec<Block>,
 }
 
-/// What the hashing of blocks has shown.
+/// Summarizes the blocks of an object: the digest of their leaves, and which leaves still have a document.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Facts {
     hashes: Sha256,
@@ -96,7 +98,7 @@ pub(super) struct Facts {
     pub present: Positions,
     /// The leaves whose documents are erased.
     pub erased: Positions,
-    /// The same with each header that follows one of them, so that it has fewer runs.
+    /// The erased leaves, plus each block header that directly follows one. This joins adjacent runs.
     pub missing: Positions,
 }
 
@@ -105,7 +107,7 @@ impl Object {
         self.first_seq..self.end_seq
     }
 
-    /// Its length.
+    /// The length of the object in the archive.
     pub fn bytes(&self) -> u64 {
         self.chunks.iter().map(|chunk| u64::from(chunk.stored_bytes)).sum()
     }
@@ -114,7 +116,7 @@ impl Object {
         self.generation == PURGED
     }
 
-    /// Whether `bytes` are those that its hashes name.
+    /// Whether `bytes` match the hashes of all chunks.
     pub fn has_bytes(&self, mut bytes: &[u8]) -> bool {
         let is_next = |chunk: &Chunk| {
             bytes
@@ -133,7 +135,7 @@ impl Object {
         let payload = &stored[stored.len().checked_sub(chunk.block_bytes as usize + added)?..];
         match &self.key {
             Some(key) => key.decrypt(payload).map(Bytes::from),
-            // A part would keep the memory of all chunks that were fetched with it.
+            // Copy, because a slice would keep all chunks of the same fetch in memory.
             None => Some(Bytes::copy_from_slice(payload)),
         }
     }
@@ -179,7 +181,7 @@ impl Facts {
         self.hashes.clone().finalize().into()
     }
 
-    /// Whether one of the leaves `due` has its document.
+    /// Whether one of the leaves in `to_erase` has its document.
     pub fn has_any(&self, due: &Positions) -> bool {
         self.present.runs().iter().any(|(first, last)| due.meets(*first, last + 1))
     }
@@ -247,7 +249,8 @@ impl ObjectCodec<'_> {
         Ok(object.into())
     }
 
-    /// Takes the object at `path` apart. `known` is the key of a generation in a stub. If this one has another, a master key opens it.
+    /// Decodes the object at `path`. It first tries `known_key`, the key of the generation in a stub. If that fails,
+    /// it unwraps the object's own key with a master key.
     pub fn unpack(
         &self,
         object: &Bytes,
@@ -329,7 +332,7 @@ impl ObjectCodec<'_> {
         Err(Error::corrupt(window.path(), 0, format!("block {} is damaged", head.id())))
     }
 
-    /// The blocks of the object at `path` without the documents `due`.
+    /// The blocks of the object at `path` without the documents in `to_erase`.
     pub fn without(&self, blocks: &[Block], path: &Path, due: &Positions) -> Result<Vec<Block>> {
         let is_due = |seq| due.contains(seq);
         let mut erased = Vec::new();

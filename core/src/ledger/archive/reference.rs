@@ -1,5 +1,5 @@
-//! What a backup with references has of an archived segment instead of its blocks: the stub, and the tile hashes that the segment has added. The
-//! ledger of a backup never changes an object.
+//! Lets a backup refer to an archived segment instead of copying its blocks. A reference consists of the stub, and of
+//! the tile hashes that the segment has added. The ledger of a backup never changes an object.
 
 use std::sync::Arc;
 
@@ -51,7 +51,7 @@ impl Reference {
         Shelf::of_stub(archive, &self.stub)?.check(&self.stub, depth)
     }
 
-    /// Whether it names objects of this database, in the place where they are now.
+    /// Whether it names objects of this database, in their current object store.
     pub fn is_current(&self, archive: &Archive) -> Result<bool> {
         let outline = &self.stub.outline;
         Ok(outline.shelf.split('/').next() == Some(&archive.own_folder())
@@ -75,14 +75,16 @@ impl Reference {
 }
 
 impl Ledger {
-    /// The number of leaves for which [`Ledger::reference_at`] has references. The oldest format lacks the tiles for them.
+    /// The number of leaves for which [`Ledger::reference_at`] has references. The oldest format lacks the tiles for
+    /// them.
     pub fn referable_end(&self) -> Result<u64> {
         let end_seq = self.archived_end()?;
         Ok(if end_seq > 0 && self.store.tree().has_half_levels()? { end_seq } else { 0 })
     }
 
-    /// Like [`Ledger::reference_at`], but names the objects that readers use: the newest ones, in the place where they are now. A stub
-    /// can name others for ever, for example after the settings have returned to an earlier place.
+    /// Like [`Ledger::reference_at`], but names the objects that readers use: the newest ones, in their current
+    /// object store. A stub can stay outdated for ever, for example after the settings have returned to an earlier
+    /// object store.
     pub fn newest_reference_at(&self, seq: u64) -> Result<Option<Reference>> {
         let Some(reference) = self.reference_at(seq)? else { return Ok(None) };
         let archived = self.store.archived();
@@ -120,8 +122,8 @@ impl Ledger {
         self.store.tree().has_leaf_level().map(|has_leaf_level| !has_leaf_level)
     }
 
-    /// Adds the segment of `reference`. A block must follow before the end of the ledger is stored. Returns `integrity_violation`
-    /// if it does not continue this ledger.
+    /// Adds the segment of `reference`. A block must follow before the end of the ledger is stored. Returns
+    /// `integrity_violation` if it does not continue this ledger.
     pub fn append_reference(&self, reference: &Reference) -> Result<()> {
         let store = &*self.store;
         let outline = &reference.stub.outline;
@@ -152,8 +154,9 @@ impl Ledger {
         Ok(())
     }
 
-    /// The number of records to which the ledger of a backup refers. A segment without records counts as one, because it needs the
-    /// archive too. Until [`Ledger::align_archive`] has succeeded, references can follow copies, so this looks at all segments.
+    /// The number of records to which the ledger of a backup refers. A segment without records counts as one, because
+    /// it needs the archive too. Until [`Ledger::align_archive`] has succeeded, references can follow copies, so this
+    /// looks at all segments.
     pub fn referred_records(&self) -> Result<u64> {
         let store = &*self.store;
         let archived = self.store.archived();
@@ -170,8 +173,8 @@ impl Ledger {
         (1..self.position().segment).map(of_segment).sum()
     }
 
-    /// Gives the ledger of a backup the references of its source, and checks their objects. Where the source has none for the same
-    /// blocks, these are fetched from the archive. Returns whether this was done.
+    /// Gives the ledger of a backup the references of its source, and checks their objects. If the source has no
+    /// reference for the same blocks, it fetches them from the archive. Returns whether it has fetched any.
     pub fn align_archive(&self, source: &ArchivedSource<'_>) -> Result<bool> {
         let store = &*self.store;
         let archived = self.store.archived();
@@ -191,7 +194,7 @@ impl Ledger {
                 (segment.trailer.end_seq <= source.end_seq).then(|| source.stub_like(&segment));
             let Some(stub) = stub.transpose()?.flatten() else { break };
             let is_copy = segment.archived.is_none();
-            // The copy may be the last one.
+            // The stub is about to replace what may be the last good copy, so check every byte.
             let depth = if is_copy { Depth::Content } else { Depth::Length };
             if !bug!("copy_dropped_unchecked") {
                 Shelf::of_stub(archive, &stub)?.check(&stub, depth)?;
@@ -204,6 +207,7 @@ impl Ledger {
             referred += 1;
         }
 
+        // Download the remaining archived segments, the newest first.
         let mut has_fetched = false;
         for number in (referred + 1..=count).rev() {
             let segment = segment(number)?;

@@ -1,7 +1,8 @@
-//! Replaces objects by their next generation: without erased documents, or with a new key. `erasure/` does the same for local files.
+//! Replaces objects by their next generation: without erased documents, or with a new key. `erasure/` does the same
+//! for local files.
 //!
-//! This reaches all objects in the folder of the collection, also those that no stub names: of another replica, of a move that was
-//! given up, and of segments that were brought back.
+//! This covers all objects in the folder of the collection, including those that no stub names. These come from
+//! another replica, from a cancelled upload, or from an unarchived segment.
 
 use std::collections::BTreeSet;
 
@@ -17,13 +18,13 @@ use crate::proof::Positions;
 
 const RETURNED: &str = "this object is from before an erasure, and has the erased documents; `blockdb archive --clean --yes` removes them";
 
-/// What has to change in the objects of a ledger.
+/// A request to remove documents from the objects of a ledger, or to renew their keys.
 pub struct Change<'a> {
-    /// The documents that must go: hidden records, or all leaves for a purge.
+    /// The documents to remove: the hidden records, or all leaves for a purge.
     pub due: &'a Positions,
     /// Whether objects without the master key of the folder must get a new key.
     pub renews_keys: bool,
-    /// Where the ledger can have objects, besides the places in its stubs.
+    /// Further locations that can have objects of the ledger, besides those in its stubs.
     pub places: &'a [Destination],
     /// Whether this replica creates and deletes objects. Otherwise it only takes those that another one has made.
     pub may_write: bool,
@@ -38,7 +39,8 @@ impl Change<'_> {
 }
 
 impl Ledger {
-    /// Makes `change`, and names the new objects in the stubs. Returns false if something is left for a replica that may write.
+    /// Applies `rewrite`, and names the new objects in the stubs. Returns false if work is left for a replica that
+    /// may write.
     ///
     /// Returns `corrupt` if a damaged object keeps its documents. The other objects lose theirs.
     pub fn change_objects(&self, change: &Change<'_>) -> Result<bool> {
@@ -86,7 +88,8 @@ impl Ledger {
         })
     }
 
-    /// Returns `corrupt` if the archive has an object from before the completed erasure of one of the records `erased`.
+    /// Returns `corrupt` if the archive has an object from before the completed erasure of one of the records
+    /// `erased`.
     pub fn check_not_returned(&self, erased: &Positions) -> Result<()> {
         let archived = self.store.archived();
         let store = &*self.store;
@@ -114,7 +117,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// Returns `unavailable` if the place with the archived leaf `seq` does not answer.
+    /// Returns `unavailable` if the object store with the archived leaf `seq` does not respond.
     pub fn reach_archive(&self, seq: u64) -> Result<()> {
         let archived = self.store.archived();
         let view = self.store.current();
@@ -126,7 +129,7 @@ impl Ledger {
 }
 
 impl ArchivedSegments<'_> {
-    /// Changes the objects of the finished segment at `place`, and adds the name of its shelf to `own`.
+    /// Rewrites the objects of the finished segment at `index`, and adds the name of its prefix to `own_prefixes`.
     fn change_segment(
         &self,
         place: usize,
@@ -165,6 +168,7 @@ impl ArchivedSegments<'_> {
         outcome
     }
 
+    /// Rewrites the objects that `stub` names, deletes their older generations, and stores the new stub.
     fn change_stubbed(
         &self,
         number: u32,
@@ -190,7 +194,7 @@ impl ArchivedSegments<'_> {
                 Err(error) => return Err(error),
             }
         }
-        // A version of a missing object may be its last copy, so only those of sound ones are deleted.
+        // A version of a missing object may be its last copy, so only those of intact ones are deleted.
         let is_sound = |first_seq, _| settled.iter().any(|it| it.first_seq == first_seq);
         let tidied = self.tidy(shelf, &listing, &settled, &is_sound, change.may_write);
         if is_changed {
@@ -202,7 +206,7 @@ impl ArchivedSegments<'_> {
         outcome.map(|is_done| is_done && is_tidy)
     }
 
-    /// The generation of an object in a stub that has `change`. `None` if another replica has to create it.
+    /// Returns the generation of `object` that satisfies `rewrite`. `None` if another replica has to create it.
     fn change_object(
         &self,
         shelf: &Shelf,
@@ -217,7 +221,7 @@ impl ArchivedSegments<'_> {
         let has_due = if due.is_all() { !object.is_purged() } else { !left.is_empty() };
         let found = newest(listing, &object.seqs());
         if !object.is_purged() && found.is_some_and(|older| older < object.generation) {
-            // It has erased documents, but it is the last copy of the others.
+            // The older generation has erased documents, but it is the last copy of the other documents.
             return Err(shelf.absent(object, found));
         }
         let is_newest = found <= Some(object.generation);
@@ -229,7 +233,8 @@ impl ArchivedSegments<'_> {
             return Ok(None);
         }
         if due.is_all() && found.is_none() && self.archive()?.has_claim(&shelf.place)? {
-            // A lost object has no documents either, if this is the right place. One that comes back is an older generation.
+            // A lost object counts as purged, if this is the right object store. If it reappears, it is an older
+            // generation.
             self.archive()?.check_owner(&shelf.place, &shelf.folder)?;
             return Ok(Some(Object { generation: super::object::PURGED, ..object.clone() }));
         }
@@ -247,7 +252,7 @@ impl ArchivedSegments<'_> {
         Ok(self.settle_stubbed(shelf, listing, object, &demand)?.map(|it| it.object))
     }
 
-    /// Adds advice to the error of a place that the settings named earlier.
+    /// Adds advice to the error of an object store that the settings no longer name.
     fn of_former(&self, place: &Place, error: Error) -> Error {
         let is_own = self.archive().is_ok_and(|it| it.settings().place == place.address());
         match error.code() != Code::Corrupt && !is_own {
@@ -258,7 +263,7 @@ impl ArchivedSegments<'_> {
         }
     }
 
-    /// Changes the objects on a shelf that no stub names.
+    /// Rewrites the objects under a prefix that no stub names.
     fn change_unused(&self, shelf: &Shelf, change: &Change<'_>) -> Result<bool> {
         let Change { due, renews_keys: renews_key, may_write, .. } = *change;
         let mut listing = shelf.list()?;
@@ -280,8 +285,8 @@ impl ArchivedSegments<'_> {
         Ok(self.tidy(shelf, &listing, &settled, &meets, may_write)? && is_done)
     }
 
-    /// Deletes the older generations of `objects`, the files of interrupted writes, and the versions of deleted objects whose leaves are
-    /// `wanted`. Returns false if there are some, and this replica may not.
+    /// Deletes the older generations of `objects`, the files of interrupted writes, and the versions of deleted
+    /// objects whose leaves satisfy `is_affected`. Returns false if any exist and this replica may not delete them.
     pub(super) fn tidy(
         &self,
         shelf: &Shelf,

@@ -1,6 +1,6 @@
-//! Copies a ledger of which parts are lost, for a restore. Block by block, a copy would end at the first lost one, because later blocks
-//! cannot be compared with the tree. So the files are copied as they are, with their tiles. Lost bytes become zeros, and the copy is a
-//! ledger with damage, which reads and `verify` report.
+//! Copies a partly lost ledger, for a restore. A block-by-block copy would stop at the first lost block, because
+//! later blocks cannot be compared with the tree. So this copies the files as they are, with their tiles. Lost bytes
+//! become zeros. Reads and `verify` report them as damage in the copy.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -24,8 +24,9 @@ use crate::proof::Positions;
 const PIECE_BYTES: u64 = 4 << 10;
 
 impl Ledger {
-    /// Copies the files of `source` into the folder of this empty ledger, and syncs them. Archived segments become local ones. `is_lost`
-    /// says which errors of the archive mean that its bytes are lost. Purged objects count as lost too. Returns the leaves of lost chunks.
+    /// Copies the files of `source` into the folder of this empty ledger, and syncs them. Archived segments become
+    /// local ones. `is_lost` says which errors of the archive mean that its bytes are lost. Purged objects count as
+    /// lost too. Returns the leaves of lost chunks.
     pub fn salvage(&self, source: &Ledger, is_lost: &dyn Fn(&Error) -> bool) -> Result<Positions> {
         let target = &*self.store;
         let from = &*source.store;
@@ -109,7 +110,8 @@ struct LedgerSalvage<'a> {
 }
 
 impl LedgerSalvage<'_> {
-    /// Copies the sound blocks at the beginning of a finished segment that has lost its trailer, and gives them a new footer.
+    /// Copies the intact blocks at the beginning of a finished segment that has lost its trailer, and gives them a
+    /// new footer.
     fn copy_unfinished(&self, number: u32) -> Result<()> {
         let LedgerSalvage { source, target } = *self;
         let (from, to) = (source.segment_path(number), target.segment_path(number));
@@ -138,7 +140,7 @@ impl LedgerSalvage<'_> {
         }
     }
 
-    /// Copies a file. With `footer`, its bytes take the place of all from this offset on.
+    /// Copies a file. If `footer` is given, the copy ends at its offset, followed by its bytes.
     fn copy_file(&self, from: &Path, to: &Path, footer: Option<(u64, Vec<u8>)>) -> Result<()> {
         // If the file is missing, the copy lacks it too.
         let Some(old) = unless_corrupt(self.source.existing(from))? else { return Ok(()) };
@@ -189,7 +191,7 @@ impl LedgerSalvage<'_> {
             }
         }
         if lost.is_empty() {
-            // A sound segment needs the index of a local one, which follows from the heads of its blocks.
+            // An intact segment needs the index of a local one, which follows from the heads of its blocks.
             drop(new);
             let window = Window::new(old, from, STREAM_BYTES)?;
             return target

@@ -1,8 +1,8 @@
-//! The objects of one segment in a place, and the step to their next generation.
+//! Names and lists the objects of one segment in an object store, and creates their next generation.
 //!
-//! A writer takes the newest generation, and creates the next one only if its name is free. So if an earlier leader is still at work, one
-//! of the two wins, and the other one continues from the winner's object. No generation can bring back a document that an earlier one
-//! lacks.
+//! A writer takes the newest generation, and creates the next one only if its name is free. So if an earlier leader
+//! is still at work, one of the two wins, and the other one continues from the winner's object. No generation can
+//! bring back a document that an earlier one lacks.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -34,10 +34,10 @@ pub(super) struct Shelf {
     pub folder: String,
 }
 
-/// The generations on a shelf in ascending order, by the first leaf and the end of their objects.
+/// Maps `(first_seq, end_seq)` of each object under a prefix to its generations, in ascending order.
 pub(super) type Listing = BTreeMap<(u64, u64), Vec<u32>>;
 
-/// What the newest generation of an object must be like.
+/// The conditions that the newest generation of an object must meet.
 pub(super) struct Demand<'a> {
     pub seqs: Range<u64>,
     /// The digest of its leaves. `None` if this ledger will not use the object.
@@ -47,17 +47,17 @@ pub(super) struct Demand<'a> {
     pub due: &'a Positions,
     /// The documents that it may lack.
     pub may_lack: &'a Positions,
-    /// Blocks that it probably has, with their facts. They are not hashed again.
+    /// The blocks that it probably has, with their summary. If they match, they are not hashed again.
     pub expected: Option<(&'a [Block], &'a Facts)>,
     /// Whether it must have the master key of the folder.
     pub renews_key: bool,
-    /// Whether this replica creates the next generation if the newest one does not meet the demand.
+    /// Whether this replica creates the next generation if the newest one does not meet the requirements.
     pub may_write: bool,
     /// Its lowest generation.
     pub generation_min: u32,
 }
 
-/// A generation that meets a demand.
+/// A generation that was read back, and meets the requirements.
 pub(super) struct Settled {
     pub object: Object,
     /// The leaves whose documents it lacks.
@@ -65,7 +65,7 @@ pub(super) struct Settled {
 }
 
 impl<'a> Demand<'a> {
-    /// Accepts each sound object with these leaves.
+    /// Accepts each intact object with these leaves.
     pub fn any(seqs: Range<u64>) -> Self {
         static NONE: LazyLock<Positions> = LazyLock::new(Positions::default);
         static ALL: LazyLock<Positions> = LazyLock::new(Positions::all);
@@ -105,7 +105,7 @@ fn parse(name: &str) -> Option<(Range<u64>, u32)> {
     Some((first.parse().ok()?..end.parse().ok()?, generation))
 }
 
-/// Those of `names`, which are on one shelf, for which there is a later generation.
+/// Returns the `names` for which a later generation is also in `names`. All must have the same prefix.
 pub fn outdated_names<'n>(names: &[&'n str]) -> Vec<&'n str> {
     let is_later = |other: &&str, name: &str| {
         parse(name)
@@ -116,12 +116,12 @@ pub fn outdated_names<'n>(names: &[&'n str]) -> Vec<&'n str> {
 }
 
 impl Shelf {
-    /// The shelf of the segment with this trailer.
+    /// The prefix of the segment with this trailer.
     pub fn new(to: &Destination, trailer: &Trailer) -> Shelf {
         Shelf { place: to.place.clone(), folder: format!("{}/{}", to.folder, shelf_name(trailer)) }
     }
 
-    /// All shelves that exist in `to`.
+    /// All prefixes that exist in `destination`.
     pub fn all(to: &Destination) -> Result<Vec<Shelf>> {
         let folders = to.place.folders(&to.folder)?.into_iter();
         Ok(folders.map(|folder| Shelf { place: to.place.clone(), folder }).collect())
@@ -137,8 +137,8 @@ impl Shelf {
         self.name().split('-').next().and_then(|it| it.parse().ok()).unwrap_or(0)
     }
 
-    /// The shelf with the objects of `stub`. The place of the settings can have copies of them, or other objects with the same names
-    /// that an earlier move of the segment has left.
+    /// Finds the prefix with the objects of `stub`. The configured object store can have copies of them. It can also
+    /// have other objects with the same names, from an earlier upload of the segment.
     pub fn of_stub(archive: &Archive, stub: &Stub) -> Result<Shelf> {
         let address = &stub.outline.place;
         let folder = &stub.outline.shelf;
@@ -156,7 +156,7 @@ impl Shelf {
             |listing: &Listing, it: &Object| newest(listing, &it.seqs()) == Some(it.generation);
         match named.list() {
             Ok(listing) if stub.objects.iter().all(|it| has(&listing, it)) => Ok(named),
-            // An erasure has reached both places.
+            // An erasure has reached both object stores.
             _ if same + later == all => Ok(found),
             Ok(listing) if !listing.is_empty() => Ok(named),
             // Only a damaged copy is left, and reads report what it lacks.
@@ -165,7 +165,7 @@ impl Shelf {
         }
     }
 
-    /// The name of an object in the place.
+    /// The full name of an object in the object store.
     pub fn object_name(&self, seqs: &Range<u64>, generation: u32) -> String {
         let ending =
             if generation == PURGED { "purged".to_owned() } else { generation.to_string() };
@@ -184,7 +184,7 @@ impl Shelf {
             .collect()
     }
 
-    /// The leaves and the generation of the object `name`, if it is one of this shelf.
+    /// The leaves and the generation of the object `name`, if it is one of this prefix.
     pub fn parse(&self, name: &str) -> Option<(Range<u64>, u32)> {
         parse(name).filter(|(seqs, generation)| self.object_name(seqs, *generation) == name)
     }
@@ -201,7 +201,7 @@ impl Shelf {
         Ok(listing)
     }
 
-    /// The error for an object that is not there. `newest` is the generation that is.
+    /// The error for a missing object. `newest` is the newest generation that exists instead.
     pub fn absent(&self, object: &Object, newest: Option<u32>) -> Error {
         let what = match newest {
             Some(_) => OUTDATED,
@@ -211,7 +211,8 @@ impl Shelf {
         Error::corrupt(&self.path(object), 0, what)
     }
 
-    /// A part of an object, and the length of all of it. If a later generation has replaced it, `replaced` is called before this fails.
+    /// Returns a range of an object, and the total length of the object. If a later generation has replaced it, this
+    /// calls `on_replaced` and fails.
     pub fn read_range(
         &self,
         object: &Object,
@@ -280,14 +281,14 @@ impl ArchivedSegments<'_> {
     ) -> Result<Option<Settled>> {
         let newest = newest(listing, &object.seqs());
         if newest < Some(object.generation) {
-            // An older generation must not take its place.
+            // An older generation must not be used instead, because it can have erased documents.
             return Err(shelf.absent(object, newest));
         }
         self.settle_object(shelf, listing, demand)
     }
 
-    /// Reads the newest generation of an object, and checks it. While it does not meet `demand`, creates the next one and reads this.
-    /// Returns `None` if that is not allowed. `listing` is updated.
+    /// Reads the newest generation of an object, and checks it. Until one meets `requirements`, it creates the next
+    /// generation and reads it back. Returns `None` if it would have to write, but may not. Updates `listing`.
     pub(super) fn settle_object(
         &self,
         shelf: &Shelf,
@@ -299,6 +300,7 @@ impl ArchivedSegments<'_> {
             if attempt > 0 {
                 *listing = shelf.list()?;
             }
+            // Read and validate the newest generation.
             let generation = newest(listing, seqs).unwrap_or(1);
             let name = shelf.object_name(seqs, generation);
             let path = shelf.place.path(&name);
@@ -313,6 +315,7 @@ impl ArchivedSegments<'_> {
             let found = self.codec().unpack(&bytes, &path, demand.key)?;
             let facts = self.check_blocks(&found.blocks, &path, demand)?;
 
+            // Accept it if nothing has to change.
             let has_due = facts.has_any(due) || due.is_all() && generation != PURGED;
             let renews_key = demand.renews_key && generation != PURGED;
             let header =
@@ -335,6 +338,7 @@ impl ArchivedSegments<'_> {
             if !demand.may_write {
                 return Ok(None);
             }
+            // Create the next generation. The next attempt reads it back.
             let next =
                 if due.is_all() { PURGED } else { demand.generation_min.max(generation + 1) };
             let blocks = self.codec().without(&found.blocks, &path, due)?;
@@ -345,8 +349,8 @@ impl ArchivedSegments<'_> {
         Err(Error::new(Code::Unavailable, detail))
     }
 
-    /// Hashes the blocks of the object at `path`. Refuses other leaves than those of `demand`, and a document that is missing without
-    /// a reason.
+    /// Hashes the blocks of the object at `path`. Refuses other leaves than those of `requirements`, and a document
+    /// that is missing without a reason.
     fn check_blocks(&self, blocks: &[Block], path: &Path, demand: &Demand<'_>) -> Result<Facts> {
         let is_expected = |(expected, _): &(&[Block], _)| {
             expected.iter().map(|it| &it.bytes).eq(blocks.iter().map(|it| &it.bytes))

@@ -1,5 +1,5 @@
-//! The file that replaces an archived segment. It has the file header of the segment, and then two equal halves, because one
-//! damaged byte must not cost the whole segment. Each half has the outline, and the list of the objects.
+//! The file that replaces an archived segment. It has the file header of the segment, and then two equal halves,
+//! because one damaged byte must not cost the whole segment. Each half has the outline, and the list of the objects.
 
 use std::ops::Range;
 use std::path::Path;
@@ -23,7 +23,7 @@ use crate::proof::{Hash, Positions};
 /// The length and the checksum before each part of a half.
 const PREFIX_BYTES: u64 = 8;
 
-/// What a stub says about its segment as a whole.
+/// The metadata of the whole segment in a stub.
 #[derive(Clone, Debug)]
 pub(super) struct Outline {
     /// The trailer that readers see. Its index has one entry for each chunk.
@@ -35,7 +35,7 @@ pub(super) struct Outline {
     pub last_hashes: Vec<Hash>,
     /// The address to which the objects were sent.
     pub place: String,
-    /// The folder of the objects in this place.
+    /// The folder of the objects in that object store.
     pub shelf: String,
     /// The length of the objects.
     pub stored_bytes: u64,
@@ -68,8 +68,8 @@ fields! {
     Stub { outline, objects }
 }
 
-/// The first leaf of a segment with these leaves whose hash is in the stub. No tile has the root of these leaves before later
-/// ones are added.
+/// The sequence number from which the stub of a segment with the leaves `seqs` stores leaf hashes. These last leaves
+/// do not fill a subtree, so no tile has their root until more leaves are added.
 pub(super) fn first_kept_hash(seqs: Range<u64>) -> u64 {
     (seqs.end - seqs.end % HALF_WIDTH).max(seqs.start)
 }
@@ -206,19 +206,19 @@ impl ArchivedSegments<'_> {
         Stub::read(&*file, &path)
     }
 
-    /// Its outline.
+    /// Reads the outline of the archived segment `number`.
     pub(super) fn outline(&self, number: u32) -> Result<Outline> {
         let (file, path) = self.open_stub(number)?;
         Outline::read(&*file, &path)
     }
 
-    /// Its summary.
+    /// Reads the summary of the archived segment `number`.
     pub(in crate::ledger) fn summary(&self, number: u32) -> Result<Summary> {
         let (file, path) = self.open_stub(number)?;
         Ok(Outline::read(&*file, &path)?.summary(file.size().during("size", &path)?))
     }
 
-    /// Returns `corrupt` unless both halves of the stub of segment `number` are sound, and nothing follows them.
+    /// Returns `corrupt` unless both halves of the stub of segment `number` are intact, and nothing follows them.
     pub(in crate::ledger) fn check_stub(&self, number: u32) -> Result<()> {
         let (file, path) = self.open_stub(number)?;
         let [first, second] = halves(&*file, &path)?;
@@ -237,7 +237,7 @@ impl ArchivedSegments<'_> {
         let Some((_, offset)) = error.place().filter(|_| error.code() == Code::Corrupt) else {
             return Err(error);
         };
-        // The caller may have the lock `rewriting`. No other writer uses a file that it cannot read.
+        // The caller may have `rewrite_lock`. No other writer uses a file that it cannot read.
         self.put_stub(number, &self.stub(number)?)?;
         Ok(offset)
     }
@@ -287,7 +287,7 @@ impl ArchivedSegments<'_> {
         synced
     }
 
-    /// Publishes a view with `segment` in the place of the one with its number. The caller has the lock `replacing`.
+    /// Publishes a view with `segment` in the place of the one with its number. The caller has `replace_lock`.
     pub(super) fn publish_replaced(&self, segment: Segment, appender: &mut Appender) {
         let mut view = View::clone(&self.store.current());
         let old = view.finished[segment.number as usize - 1].get().map(|old| old.file_id);

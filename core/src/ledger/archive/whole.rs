@@ -1,4 +1,5 @@
-//! An object as a part of a backup in a bucket. The service copies it there, so its blocks need not pass through a node twice.
+//! Lets a backup in a bucket include archived objects by a server-side copy, so their blocks need not pass through a
+//! node twice.
 
 use std::ops::Range;
 use std::path::Path;
@@ -16,11 +17,11 @@ use crate::ledger::{Ledger, StoredLeaf};
 /// An object that a stub names.
 #[derive(Clone, Debug)]
 pub struct WholeObject {
-    /// Its place.
+    /// The object store that has the object.
     pub place: Arc<Place>,
-    /// Its name there.
+    /// Its name in the object store.
     pub name: String,
-    /// Whether it has documents that were erased.
+    /// Whether it may still contain documents whose erasure is committed.
     pub has_erased: bool,
     entry: Object,
 }

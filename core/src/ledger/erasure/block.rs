@@ -11,7 +11,7 @@ use crate::ledger::tree::hashing::commitments;
 pub(in crate::ledger) struct BlockEraser<'a> {
     pub builder: BlockBuilder,
     pub options: LedgerOptions,
-    /// Whether the document of a leaf is erased.
+    /// Decides by its sequence number whether a leaf loses its document.
     pub is_due: &'a dyn Fn(u64) -> bool,
 }
 
@@ -20,7 +20,8 @@ impl<'a> BlockEraser<'a> {
         BlockEraser { builder: BlockBuilder::default(), options, is_due }
     }
 
-    /// The block at `offset` without the documents that are due. `leaves` are those of the block, with their documents.
+    /// Encodes the block at `offset` without the documents to erase. `leaves` are all its leaves, with their
+    /// documents.
     pub fn erased(
         &mut self,
         window: &mut Window,

@@ -1,12 +1,13 @@
-//! The steps that an erasure and a purge share. If a segment is damaged, they first correct single wrong bytes, and then
-//! pass over the remaining damage:
+//! The steps that an erasure and a purge share. If a segment is damaged, they first correct single wrong bytes, and
+//! then pass over the remaining damage:
 //! - A damaged piece without a document to remove is copied, so it stays as damaged as it was.
 //! - A damaged piece with such a document becomes zeros. Its records were unreadable before.
 //! - The other frames of its block are rewritten as usual. Their checksums are right, but the block cannot be compared
 //!   with the tree.
 //!
-//! A segment keeps its documents if its file header, its trailer or the head of its last block is damaged, or if a block with right checksums differs from the
-//! tree. The latter is a sign of tampering, and the documents are the evidence.
+//! A segment keeps its documents if its file header, its trailer or the head of its last block is damaged, or if a
+//! block with right checksums differs from the tree. The latter is a sign of tampering, and the documents are the
+//! evidence.
 
 use std::path::Path;
 
@@ -24,16 +25,17 @@ use crate::ledger::read::window::{STREAM_BYTES, Window};
 use crate::ledger::store::Store;
 use crate::proof::{Frontier, Hash, Positions, commitment};
 
-/// What a rewrite of a segment does at damage.
+/// How the rewrite of a segment handles damage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::ledger) enum AtDamage {
     /// It fails with `corrupt`.
     Fail,
-    /// It continues.
+    /// It skips the damaged part, and continues.
     Pass,
 }
 
-/// One attempt to write a segment again without some documents. `rewrite.rs` does this for an erasure, and `purge.rs` for a purge.
+/// One attempt to write a segment again without some documents. `rewrite.rs` does this for an erasure, and `purge.rs`
+/// for a purge.
 pub(super) struct SegmentRewrite<'a> {
     pub store: &'a Store,
     pub number: u32,
@@ -42,8 +44,9 @@ pub(super) struct SegmentRewrite<'a> {
 }
 
 impl<'a> SegmentRewrite<'a> {
-    /// Calls `rewrite` for each of the first `count` segments, and `finished` after it. If a segment is damaged, corrects it as far as
-    /// possible and passes over the rest. Returns the first damage for which a segment keeps its documents.
+    /// Calls `rewrite` for each of the first `count` segments, and `on_segment_done` after it. If a segment is
+    /// damaged, corrects it as far as possible and passes over the rest. Returns the first damage for which a segment
+    /// keeps its documents.
     pub fn each(
         store: &'a Store,
         count: u32,
@@ -74,8 +77,8 @@ impl<'a> SegmentRewrite<'a> {
         outcome
     }
 
-    /// The block at `offset` without the documents that are due. `tree` is the tree before the block if it is known, and then the
-    /// one after it.
+    /// Encodes the block at `offset` without the documents to erase. On entry, `tree` is the tree before the block,
+    /// if known. On return, it is the tree after the block.
     pub fn block(
         &mut self,
         window: &mut Window,
@@ -148,7 +151,8 @@ impl<'a> SegmentRewrite<'a> {
 }
 
 impl Ledger {
-    /// Returns `corrupt` if a local segment with one of these leaves has a wrong checksum. [`Ledger::erase`] passes over such damage.
+    /// Returns `corrupt` if a local segment with one of these leaves has a wrong checksum. [`Ledger::erase`] passes
+    /// over such damage.
     pub fn check_frames(&self, positions: &Positions) -> Result<()> {
         let store = &*self.store;
         let view = self.store.loaded()?;
@@ -176,8 +180,8 @@ fn commitment_of(leaves: &[StoredLeaf], seq: u64) -> Option<Hash> {
 }
 
 impl Window {
-    /// The head at `offset`, and this offset. With [`AtDamage::Pass`], the next valid head follows a damaged one. Its block
-    /// has a higher number than `after`.
+    /// Returns the block head at `offset`, with its offset. If it is damaged and the policy is
+    /// [`DamagePolicy::Skip`], returns the next valid head whose block number is above `after_block`.
     pub fn next_head(
         &mut self,
         offset: u64,

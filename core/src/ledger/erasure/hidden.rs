@@ -2,11 +2,12 @@
 //! [`Slot::Erased`](crate::ledger::format::leaf::Slot::Erased) for them, as if the files had been rewritten already.
 //!
 //! ```text
-//!   hide ──▶ readers see no document ──▶ `rewrite.rs` rewrites the segments ──▶ show
+//!   hide ──▶ readers see no document ──▶ `rewrite.rs` rewrites the segments ──▶ unhide
 //! ```
 //!
-//! A reader may have read a document from the old file, and ask only after `show` whether it is hidden. So every reader
-//! asks first, and then checks that no file was replaced since it began. `show` comes after the new files are visible.
+//! A reader may read a document from the old file, and check only after `unhide` whether it is hidden. So after this
+//! check, every reader also checks that no file was replaced since it began. `unhide` runs after the new files are
+//! visible.
 
 use crate::error::{Error, Result};
 use crate::host::sync::RwLock;
@@ -19,7 +20,7 @@ use crate::proof::Positions;
 pub(in crate::ledger) struct Hidden {
     /// Whether records are hidden or lost. Usually there are none, and reads need only this flag.
     is_used: AtomicBool,
-    /// The sequence numbers of the hidden records. `change` writes them, `lost` and `is_used` under
+    /// The sequence numbers of the hidden records. `update` writes them, `lost` and `has_any` under
     /// both locks.
     positions: RwLock<Positions>,
     /// Records whose documents an object lacks without an erasure (`archive/following.rs`). Lock it after `positions`.
@@ -64,7 +65,7 @@ impl Hidden {
         self.change(|hidden, _| hidden.remove(positions));
     }
 
-    /// Notes that these records are lost, unless they are hidden.
+    /// Marks these records as lost, unless they are hidden.
     pub fn lose(&self, positions: &Positions) {
         self.change(|_, lost| lost.add(positions));
     }
@@ -84,8 +85,8 @@ impl Hidden {
 }
 
 impl Store {
-    /// Whether the document at `seq`, which was read with a view of `epoch`, is hidden. Returns `corrupt` if files were
-    /// replaced since. The caller then reads again, as after any other error for this reason.
+    /// Whether the document at `seq`, which was read with a view of `epoch`, is hidden. Returns `corrupt` if files
+    /// were replaced since. The caller then reads again, as after any other error for this reason.
     #[inline]
     pub fn is_hidden(&self, seq: u64, epoch: u64) -> Result<bool> {
         if self.hidden.is_used() {

@@ -1,5 +1,5 @@
-//! The only changes of stored blocks: documents are hidden from readers and then removed from the segments, while their
-//! leaves stay.
+//! The only changes of stored blocks: documents are hidden from readers and then removed from the segments, while
+//! their leaves stay.
 
 pub(super) mod block;
 mod damaged;

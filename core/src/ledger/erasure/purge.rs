@@ -35,7 +35,7 @@ impl Ledger {
         self.purge_bodies_with(&|| {})
     }
 
-    /// [`Ledger::purge_bodies`], with a call of `finished` after each segment.
+    /// [`Ledger::purge_bodies`], with a call of `on_segment_done` after each segment.
     pub fn purge_bodies_with(&self, finished: &dyn Fn()) -> Result<()> {
         if self.sealed_end_seq() != self.position().end_seq {
             let detail = "blocks are sealed and not yet appended; append or unseal them first";

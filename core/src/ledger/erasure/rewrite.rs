@@ -1,6 +1,6 @@
-//! Removes the documents of hidden records ([`Hidden`](super::hidden::Hidden)) from the segments. A segment that contains
-//! some is written again, with their slots erased. Leaf frames and all other blocks are copied as they are, so every
-//! leaf, root and proof stays valid. The new file replaces the old one by a rename.
+//! Removes the documents of hidden records ([`Hidden`](super::hidden::Hidden)) from the segments. A segment that
+//! contains some is written again, with their slots erased. Leaf frames and all other blocks are copied as they are,
+//! so every leaf, root and proof stays valid. The new file replaces the old one by a rename.
 //!
 //! ```text
 //!   blocks so far ──▶ blockchain_000002.dat.tmp ──sync──▶ │ lock appender │ later blocks, footer, sync, rename │ publish
@@ -9,11 +9,11 @@
 //! Blocks can be appended meanwhile. These are copied too, until few are left. Only the last steps keep the appender
 //! waiting.
 //!
-//! The blocks have other offsets in the new file. A restart point from before names an offset of the old one. So the file
-//! header says that the segment was written again, and `Store::settled_end` finds the end by the hash of the last block.
-//! Thus neither the restart point nor the segment depends on the order in which they are replaced.
+//! The blocks have other offsets in the new file. A restart point from before names an offset of the old one. So the
+//! file header says that the segment was written again, and `Store::settled_end` finds the end by the hash of the
+//! last block. Thus neither the restart point nor the segment depends on the order in which they are replaced.
 //!
-//! A block with an erased slot is hashed and compared with the tree before (`purge.rs` explains why).
+//! Before a block loses a document, it is hashed and compared with the tree (`purge.rs` explains why).
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -34,7 +34,8 @@ use crate::ledger::write::append::Appender;
 use crate::proof::Positions;
 use crate::table::cache::Kind;
 
-/// The appender waits while at most this many bytes are copied and synced, unless blocks are appended faster than copied.
+/// The appender waits while at most this many bytes are copied and synced, unless blocks are appended faster than
+/// copied.
 const LEFT_BYTES_MAX: u64 = 1 << 20;
 /// Limit of the passes that copy appended blocks before the appender waits.
 const PASSES_MAX: usize = 5;
@@ -56,9 +57,9 @@ struct SegmentCopy<'a> {
 }
 
 impl Ledger {
-    /// Removes the documents of hidden records below the end from the segments. Blocks can be added meanwhile. `finished`
-    /// is called after each segment. Returns `corrupt` if a segment keeps its documents (`erasure/damaged.rs` lists the causes).
-    /// Archived segments stay as they are (`archive/removal.rs`).
+    /// Removes the documents of hidden records below the end from the segments. Blocks can be added meanwhile.
+    /// `on_segment_done` is called after each segment. Returns `corrupt` if a segment keeps its documents
+    /// (`erasure/damaged.rs` lists the causes). Archived segments stay as they are (`archive/removal.rs`).
     pub fn erase(&self, positions: &Positions, finished: &dyn Fn()) -> Result<()> {
         let count = self.store.loaded()?.segment_count();
         let is_due = |seq| positions.contains(seq);
@@ -83,6 +84,7 @@ impl SegmentRewrite<'_> {
         if at_damage == AtDamage::Fail && !holds_documents(&mut window, limit, due)? {
             return Ok(());
         }
+        // Copy without the appender's lock, until few blocks are left. Then lock it for the rest.
         let replaced = SegmentCopy::new(self, due, seqs.start).and_then(|mut copy| {
             let mut limit = limit;
             for _ in 0..PASSES_MAX {
@@ -102,7 +104,7 @@ impl SegmentRewrite<'_> {
     }
 }
 
-/// Whether a segment, whose blocks end at `limit`, still has the document of one of the records `due`.
+/// Whether a segment, whose blocks end at `limit`, still has the document of one of the records in `to_erase`.
 fn holds_documents(window: &mut Window, limit: u64, due: &Positions) -> Result<bool> {
     let mut offset = HEADER_BYTES as u64;
     while offset < limit {
@@ -143,7 +145,7 @@ impl<'a> SegmentCopy<'a> {
         Ok(SegmentCopy { rewrite, file, path, due, from, to, index, last_block: None, next_seq })
     }
 
-    /// Adds the blocks that were appended meanwhile to the copy, and puts it in the place of the old file.
+    /// Adds the blocks that were appended meanwhile to the copy, and renames it over the old file.
     fn replace(mut self, appender: &mut Appender) -> Result<()> {
         let SegmentRewrite { store, number, .. } = self.rewrite;
         store.load_tail(appender)?;
@@ -152,6 +154,7 @@ impl<'a> SegmentCopy<'a> {
         let is_finished = number as usize <= view.finished.len();
         let is_synced = self.from == limit && !is_finished;
         self.extend(&mut store.window(number, STREAM_BYTES)?, limit)?;
+        // Describe the new file in the view. A finished segment also needs a new footer.
         let old_file_id = match is_finished {
             true => {
                 let old = store.segment(&view, number as usize - 1)?;
@@ -174,14 +177,15 @@ impl<'a> SegmentCopy<'a> {
                 std::mem::replace(&mut tail.file_id, store.cache().new_file_id(Kind::Frames))
             }
         };
+        // Make the copy durable, rename it, and publish the view.
         if !is_synced {
             self.sync()?;
         }
         assert!(self.from >= limit, "the new file has all blocks of the old one");
         let _replacing = store.replacing.lock();
         store.rename_segment(&self.path, number)?;
-        // The old file is gone. So the new view is needed also if this fails: with the old one, the next block would be
-        // written to a wrong offset.
+        // The old file is gone. So the new view is needed also if this fails: with the old one, the next block would
+        // be written to a wrong offset.
         let synced = store.sync_dir(store.dir());
         appender.note_dir(synced.is_err());
         let old_rows_id = store.rows_id();

@@ -47,7 +47,7 @@ pub(in crate::ledger) enum Wanted {
 }
 
 impl Wanted {
-    /// Whether an item that starts at this sequence number and block is at or before the target.
+    /// Whether the target is at or after the start of an item that begins with this sequence number and block.
     pub fn reached(self, first_seq: u64, block: u64) -> bool {
         match self {
             Wanted::Seq(seq) => first_seq <= seq,
@@ -89,8 +89,8 @@ impl SparseIndex {
         self.entries.get(low.checked_sub(1)?).copied()
     }
 
-    /// The trailer of a segment with these blocks. `footer_offset`, `next_block`, `end_seq` and `head` describe their
-    /// end. Returns `None` if there is no block.
+    /// The trailer of a segment with these blocks. `footer_offset`, `next_block`, `end_seq` and `head_hash` describe
+    /// their end. Returns `None` if there is no block.
     pub fn trailer(
         &self,
         footer_offset: u64,

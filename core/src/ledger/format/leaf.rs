@@ -2,11 +2,13 @@
 //! ([`StoredLeaf`]). Both have the fields of the encoded leaf in `proof`. The ledger does not store
 //! encoded leaves, because sequence number, collection and commitment can be recomputed.
 //!
-//! In a collection with personal keys, the body of a record contains the key and the document (`proof/leaf/keyed.rs`). The
-//! ledger stores, hashes and erases such a body like any other. Readers get the key and the document.
+//! In a collection with personal keys, the body of a record contains the key and the document
+//! (`proof/leaf/keyed.rs`). The ledger stores, hashes and erases such a body like any other. Readers get the key and
+//! the document.
 //!
-//! The types repeat their fields because a common struct would fit only [`PendingLeaf`] and [`BorrowedLeaf`]: [`StoredLeaf`]
-//! owns its texts, so each conversion and each reader would still name the fields one by one, at two depths.
+//! The types repeat their fields because a common struct would fit only [`PendingLeaf`] and [`BorrowedLeaf`]:
+//! [`StoredLeaf`] owns its texts, so each conversion and each reader would still name the fields one by one, at two
+//! depths.
 
 use bytes::Bytes;
 
@@ -212,7 +214,8 @@ impl BorrowedLeaf<'_> {
         }
     }
 
-    /// The leaf with its own texts, which `keep` makes of the borrowed ones. It has no body yet.
+    /// Converts the leaf into an owned one without a body. `to_owned` copies or slices the key and the transaction
+    /// id.
     #[inline]
     pub(in crate::ledger) fn into_stored(self, keep: impl Fn(&[u8]) -> Bytes) -> StoredLeaf {
         StoredLeaf {
@@ -298,8 +301,8 @@ impl StoredLeaf {
         self.key.is_none() && self.kind == LeafKind::Record
     }
 
-    /// Takes the key out of the body, if it is there, so that readers get key and document. Returns false if the body is
-    /// malformed.
+    /// Takes the key out of the body, if it is there, so that readers get key and document. Returns false if the body
+    /// is malformed.
     #[inline]
     pub(in crate::ledger) fn take_key(&mut self) -> bool {
         !self.lacks_key() || self.split_body()

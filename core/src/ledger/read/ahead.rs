@@ -1,5 +1,5 @@
-//! Reads body frames for scans. A scan of many adjacent frames is long: it reads its file in large
-//! pieces, and it does not replace what others keep in a full cache by frames that it needs once.
+//! Reads body frames for scans. After many adjacent frames, a scan counts as long. It then reads its file in large
+//! pieces, and its frames evict nothing from a full cache.
 
 use bytes::Bytes;
 
@@ -21,7 +21,7 @@ pub(in crate::ledger) struct ReadAhead {
     end_seq: u64,
     /// Number of frames since the last gap.
     adjacent: u32,
-    /// The file of `bytes`. No file has the id 0.
+    /// The file of `buffer`. No file has the id 0.
     file_id: u64,
     start: u64,
     bytes: Vec<u8>,
@@ -30,8 +30,8 @@ pub(in crate::ledger) struct ReadAhead {
 }
 
 impl ReadAhead {
-    /// The raw bytes of a frame of the block at `place`, which begins at `first_seq`. `spent` is the
-    /// previous frame. Its memory is used again if nothing else refers to it.
+    /// The raw bytes of a frame of the block at `address`, which begins at `first_seq`. The memory of the `previous`
+    /// frame is reused if nothing else refers to it.
     pub fn frame(
         &mut self,
         store: &Store,

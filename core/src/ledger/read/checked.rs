@@ -12,15 +12,15 @@ use crate::proof::Hash;
 const LEAF_BYTES: u64 = 128;
 
 impl Ledger {
-    /// Whether a block with the hash `head` ends with `end_seq`. The hash covers all leaves before it.
+    /// Whether a block with the hash `head_hash` ends with `end_seq`. The hash covers all leaves before it.
     pub fn has_block(&self, end_seq: u64, head: &Hash) -> Result<bool> {
         let Some(last) = end_seq.checked_sub(1) else { return Ok(true) };
         let found = self.header_of_seq(last)?;
         Ok(found.is_some_and(|(it, hash)| it.first_seq + it.count == last && hash == *head))
     }
 
-    /// Returns the leaves of the first blocks in `seqs` with their bodies, until they have `bytes_min`. `seqs` must consist of
-    /// whole blocks. Returns `corrupt` if the leaves of a block differ from its header.
+    /// Returns the leaves of the first blocks in `seqs` with their bodies, until they have `bytes_min`. `seqs` must
+    /// consist of whole blocks. Returns `corrupt` if the leaves of a block differ from its header.
     pub fn checked_blocks(&self, seqs: Range<u64>, bytes_min: u64) -> Result<Vec<StoredLeaf>> {
         let damaged = |seq: u64| {
             let what = format!("the block with leaf {seq} differs from its header");

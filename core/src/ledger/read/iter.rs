@@ -182,7 +182,7 @@ impl OpenBlock {
         Ok(OpenBlock { number, offset, head, windows, frames: [None, None] })
     }
 
-    /// Reads a leaf. With `takes_key`, also takes the key out of its body.
+    /// Reads a leaf. With `extracts_key`, also takes the key out of its body.
     fn leaf(&mut self, seq: u64, with_body: bool, takes_key: bool) -> Result<StoredLeaf> {
         let leaf = seq - self.head.first_seq();
         if leaf == self.head.count() {

@@ -53,7 +53,7 @@ impl Store {
         Ok(())
     }
 
-    /// Finished segment number `place + 1` of `view`.
+    /// The finished segment at `index` in `view`. Its number is `index + 1`. The first call reads its trailer.
     pub fn segment<'v>(&self, view: &'v View, place: usize) -> Result<&'v Arc<Segment>> {
         let cell = &view.finished[place];
         if let Some(segment) = cell.get() {
@@ -128,8 +128,8 @@ impl Store {
         Ok(())
     }
 
-    /// The offset at which the blocks of the last segment end. If the segment was written again since the restart point
-    /// with the position `end`, this is another offset than the one in `end`.
+    /// The offset at which the blocks of the last segment end. If the segment was written again since the restart
+    /// point with the position `end`, this is another offset than the one in `end`.
     pub fn settled_end(&self, window: &mut Window, end: &LedgerPosition) -> Result<u64> {
         if end.segment == 0 || !self.headers.is_rewritten(end.segment, window)? {
             return Ok(end.offset);
@@ -160,7 +160,7 @@ impl Store {
         Ok(end.offset)
     }
 
-    /// The head and position of the block `wanted`. It must be before the end of the ledger.
+    /// The head and position of the block `target`. It must be before the end of the ledger.
     pub fn find(&self, view: &View, wanted: Wanted) -> Result<(BlockHead, BlockAddress)> {
         let mut place = self.locate(view, wanted)?;
         loop {
@@ -192,7 +192,7 @@ impl Store {
         }
     }
 
-    /// The first valid head after the one at `place`, which is damaged.
+    /// The first valid head after the one at `address`, which is damaged.
     fn head_after(&self, place: BlockAddress) -> Result<Option<(u64, BlockHead)>> {
         let path = self.segment_path(place.number);
         let mut window = Window::new(self.existing(&path)?, path, HOP_BYTES)?;
@@ -263,7 +263,7 @@ impl Store {
         let mut low = 0;
         let mut high = view.finished.len();
         let mut damage = None;
-        // The segments from `middle` until `place` are damaged.
+        // Binary search that steps over damaged segments. Those from `middle` until `index` are damaged.
         let mut middle = high / 2;
         let mut place = middle;
         while low < high {
@@ -294,8 +294,8 @@ impl Store {
         Err(damage.unwrap_or_else(|| Error::corrupt(self.dir(), 0, "no segment holds the leaf")))
     }
 
-    /// The start of the unfinished segment if its first block is damaged, so that the index does not contain it, and the
-    /// target is in this segment.
+    /// The start of the unfinished segment if its first block is damaged, so that the index does not contain it, and
+    /// the target is in this segment.
     fn damaged_start(&self, view: &View, wanted: Wanted) -> Result<Option<BlockAddress>> {
         let Some(tail) = &view.tail else { return Ok(None) };
         let offset = HEADER_BYTES as u64;
@@ -391,8 +391,8 @@ pub(in crate::ledger) fn purged_trailer(
     }))
 }
 
-/// Indexes the blocks of the unfinished segment, and checks that they end at `end`. Blocks with a damaged head are left
-/// out, so that the others can be read. Their errors are passed to `damaged`.
+/// Indexes the blocks of the unfinished segment, and checks that they end at `end`. Blocks with a damaged head are
+/// skipped, so that the others can be read. Their errors are passed to `on_damage`.
 fn walk(
     window: &mut Window,
     end: &LedgerPosition,

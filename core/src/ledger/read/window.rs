@@ -37,12 +37,12 @@ pub(in crate::ledger) struct Window {
     start: u64,
     buffer: Vec<u8>,
     read_bytes: usize,
-    /// A byte that is changed whenever it is read.
+    /// A candidate correction. It is applied to the buffer after each read, but not to the file.
     patch: Option<Patch>,
 }
 
 impl Window {
-    /// A window that reads `read_bytes` at a time.
+    /// A window that reads `readahead_bytes` at a time.
     pub fn new(file: Arc<dyn VfsFile>, path: PathBuf, read_bytes: usize) -> Result<Self> {
         let file_bytes = file.size().during("size", &path)?;
         Ok(Window { file, path, file_bytes, start: 0, buffer: Vec::new(), read_bytes, patch: None })
@@ -54,7 +54,7 @@ impl Window {
     }
 
     /// Checks that the file starts with `header`. Returns the incompatible features that the file
-    /// uses. All must be in `known`.
+    /// uses. All must be in `known_features`.
     pub fn check_header(&mut self, header: &FileHeader, known: u32) -> Result<u32> {
         if self.is_small() && self.file_bytes >= HEADER_BYTES as u64 {
             let path = self.path.clone();
@@ -80,7 +80,8 @@ impl Window {
         self.file.request_end(offset)
     }
 
-    /// Reads all of an archived block into the buffer. Otherwise an outage between two frames would look like their damage.
+    /// Reads all of an archived block into the buffer. Otherwise an outage between two frames would look like their
+    /// damage.
     pub fn fetch_block(&mut self, offset: u64, head: &BlockHead) -> Result<()> {
         match self.is_archived() {
             true => self.get(offset, head.block_bytes() as usize).map(drop),
@@ -144,7 +145,8 @@ impl Window {
         Ok(Some(&self.buffer[at..at + size]))
     }
 
-    /// Like [`Window::get`], but `None` also if the bytes are damaged in an encrypted file, which reports this as an error.
+    /// Like [`Window::get`], but `None` also if the bytes are damaged in an encrypted file, which reports this as an
+    /// error.
     pub fn readable(&mut self, offset: u64, size: usize) -> Result<Option<&[u8]>> {
         Ok(unless_corrupt(self.get(offset, size))?.flatten())
     }
@@ -166,14 +168,14 @@ impl Window {
     }
 
     /// The first valid block head at or after `offset`, for use after a damaged one. Its block must end at or before
-    /// `limit`, and its number must be greater than `after`.
+    /// `limit`, and its number must be greater than `after_block`.
     pub fn find_head(
         &mut self,
         mut offset: u64,
         limit: u64,
         after: Option<u64>,
     ) -> Result<Option<(u64, BlockHead)>> {
-        // A chunk of an archive is sound or lost as a whole, and the next one begins with a head.
+        // A chunk of an archive is intact or lost as a whole, and the next one begins with a head.
         while let Some(next) = self.chunk_end(offset) {
             if next >= limit {
                 return Ok(None);
@@ -183,10 +185,11 @@ impl Window {
                 head => return Ok(Some((next, head?))),
             }
         }
+        // In a local file, search for the magic bytes, and validate each candidate.
         while offset < limit {
             let mut size = (limit - offset).min(STREAM_BYTES as u64) as usize;
             if let Err(error) = self.get(offset, size) {
-                // A chunk of an encrypted file is damaged. Search before it, and then behind it.
+                // A chunk of an encrypted file is damaged. Search before it, and then after it.
                 let place = error.place().filter(|_| error.code() == Code::Corrupt);
                 let Some(damaged) = place.and_then(|(_, damaged)| damaged) else {
                     return Err(error);

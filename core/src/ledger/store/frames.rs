@@ -16,9 +16,9 @@ use crate::ledger::read::window::check_frame;
 /// Larger frames are not decompressed into the buffers of a thread, which stay allocated.
 const BUFFER_BYTES_MAX: usize = 64 << 10;
 
-/// A frame is needed again for another of its records if it was among this many misses. A thread that
-/// reads neighbours one by one finds its last miss, even next to a few hundred other readers. A read
-/// misses a frame and a record.
+/// A full cache admits a frame only if it was among the last so many misses. This is enough for a thread that reads
+/// neighbouring records one by one, even with a few hundred other readers. Each read causes two misses: the frame and
+/// the record.
 const NEIGHBOUR_MISSES: u32 = 2000;
 
 /// Memory for reading one record of a frame. It belongs to the thread and stays in the processor's
@@ -62,9 +62,8 @@ impl Store {
         })
     }
 
-    /// The slot of one leaf, for a reader that needs nothing else of its frame. If the cache is full,
-    /// it gets the frame only if this was needed shortly before. Otherwise frames with one record that
-    /// is read would replace about nine times as many records.
+    /// Reads the slot of one leaf for a point read. A full cache admits the frame only if it was missed shortly
+    /// before. Otherwise a frame that serves one record would evict about nine cached records.
     fn single_slot(
         &self,
         frame: &FrameRef,
@@ -112,7 +111,7 @@ impl Store {
         }
     }
 
-    /// The raw bytes of a frame of the block at `place`.
+    /// The raw bytes of a frame of the block at `address`.
     pub fn frame(&self, place: BlockAddress, frame: &FrameRef) -> Result<Bytes> {
         self.cached(place.file_id, place.offset + frame.offset, || self.read_frame(place, frame))
     }
@@ -127,7 +126,7 @@ impl Store {
         Ok(frame.codec.decompress(&stored, frame.raw_bytes, &path, offset)?.into())
     }
 
-    /// Reads leaf `leaf` of a block from its raw leaf frame.
+    /// Reads leaf `leaf_index` of a block from its raw leaf frame.
     #[inline]
     pub fn leaf_in(
         &self,
@@ -143,7 +142,7 @@ impl Store {
         }
     }
 
-    /// Reads the slot of leaf `leaf` of a block from its raw body frame.
+    /// Reads the slot of leaf `leaf_index` of a block from its raw body frame.
     #[inline]
     pub fn slot_in(
         &self,

@@ -1,5 +1,5 @@
-//! Tests of erasures of single records: readers lose the documents at once, files lose them later, and everything else stays
-//! as it was.
+//! Tests of erasures of single records: readers lose the documents at once, files lose them later, and everything
+//! else stays as it was.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};

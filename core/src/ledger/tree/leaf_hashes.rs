@@ -58,7 +58,7 @@ impl MerkleTree<'_> {
 
     fn hash_range(&self, view: &View, range: Range<u64>) -> Result<Vec<Hash>> {
         let mut leaves = Vec::with_capacity((range.end - range.start) as usize);
-        // The hashes that are stored, each with its place in the result.
+        // The stored hashes, each with its index in the result.
         let mut stored = Vec::new();
         let mut seq = range.start;
         while seq < range.end {
@@ -87,7 +87,7 @@ impl MerkleTree<'_> {
         Ok(hashes)
     }
 
-    /// Reads the leaves `wanted` of a block, counted from its first one. Leaves with a commitment in
+    /// Reads the leaves `indexes` of a block, counted from its first one. Leaves with a commitment in
     /// the leaf frame get no document.
     fn read_for_hash(
         &self,
@@ -106,7 +106,7 @@ impl MerkleTree<'_> {
             let mut stored = self.store.leaf_in(raw, frame, place, seq, leaf)?;
             let own = commitment_in(raw, frame.count, (leaf - frame.first_leaf) as usize);
             stored.slot = match own {
-                // Of an erased document, too, only the commitment is hashed.
+                // Treat the leaf as erased, because hashing then uses the commitment directly.
                 Some(commitment) => Slot::Erased(commitment),
                 None => {
                     let (frame, raw) =
@@ -133,7 +133,7 @@ impl MerkleTree<'_> {
     }
 }
 
-/// The frame that contains leaf `leaf` of a block. `read` is called unless `held` is this frame.
+/// The frame that contains leaf `leaf_index` of a block. `read` is called unless `current` is this frame.
 fn hold<'h>(
     held: &'h mut Option<(FrameRef, Bytes)>,
     head: &BlockHead,

@@ -19,8 +19,8 @@ use crate::ledger::store::Store;
 /// Feature flag of segments. With it, the ledger stores no leaf level, and leaf frames contain some
 /// commitments. Versions that do not know it refuse the ledger.
 const FEATURE_NO_LEAF_LEVEL: u32 = 1;
-/// Feature flag of segments that an erasure has written again. A restart point from before it names an offset in the old
-/// file. Versions that do not know this flag refuse the ledger.
+/// Feature flag of segments that an erasure has written again. A restart point from before it names an offset in the
+/// old file. Versions that do not know this flag refuse the ledger.
 const FEATURE_REWRITTEN: u32 = 2;
 /// Feature flag of a stub: the file does not have the blocks of its segment, but names their objects in an archive.
 const FEATURE_ARCHIVED: u32 = 4;
@@ -79,7 +79,7 @@ impl MerkleTree<'_> {
             return Ok(false);
         }
         self.store.window(number, HEADER_BYTES)?;
-        // `window` has noted what the file header states.
+        // `open_window` has recorded the features from the file header.
         Ok(self.store.headers.leaf_level.get() == Some(true))
     }
 
@@ -175,7 +175,7 @@ impl FileHeaders {
         Ok(features & FEATURE_REWRITTEN != 0)
     }
 
-    /// Checks the file header of segment `number`, and notes which levels it states. Returns
+    /// Checks the file header of segment `number`, and records which levels it states. Returns
     /// `corrupt` also if another segment of the ledger states other levels.
     pub fn check_segment(&self, number: u32, window: &mut Window) -> Result<()> {
         let header = self.segment_header(number);

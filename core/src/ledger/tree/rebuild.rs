@@ -93,6 +93,7 @@ impl TileRebuild<'_> {
         vfs.create_dir(&dir)
             .and_then(|()| vfs.sync_dir(store.dir()))
             .during("create folder", &dir)?;
+        // Hash most leaves without the appender's lock, and the rest with it.
         self.extend_levels()?;
         let mut appender = store.lock();
         store.load_tail(&mut appender)?;

@@ -231,7 +231,7 @@ fn hash_at(bytes: &[u8], at: usize) -> Hash {
 pub(in crate::ledger) struct MerkleTree<'a> {
     /// The ledger whose tiles and leaves are read.
     pub(super) store: &'a Store,
-    /// The id of the tile hashes in the block cache. `forget_cached` replaces it, which invalidates
+    /// The id of the tile hashes in the block cache. `invalidate_cache` replaces it, which invalidates
     /// all of them.
     cache_id: &'a AtomicU64,
 }
@@ -306,7 +306,7 @@ impl<'a> MerkleTree<'a> {
         Ok(hashes)
     }
 
-    /// The nodes of the half tile at `place`, lowest level first.
+    /// The nodes of the half tile at `address`, lowest level first.
     fn half_tile(&self, place: &NodeAddress) -> Result<Bytes> {
         let NodeAddress { level, tile, width, .. } = *place;
         let key = u64::from(level) << 60 | tile << 5 | width;

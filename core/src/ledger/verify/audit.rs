@@ -87,6 +87,7 @@ impl Start {
     }
 }
 
+/// Checks that each block continues the previous one, and that the totals match the ledger's position.
 pub(super) struct Auditor<'a> {
     store: &'a Store,
     end: LedgerPosition,
@@ -137,6 +138,7 @@ impl<'a> Auditor<'a> {
         each: EachBlock<'_>,
         fault: Report<'_>,
     ) -> Result<()> {
+        // Check the position of the block in the chain, and its hash.
         let header = job.head.header();
         if header.first_seq < self.seq || job.head.end_seq() > self.end.end_seq {
             fault(block_fault(job, 40, "the block's leaves are not the next ones"));
@@ -154,6 +156,7 @@ impl<'a> Auditor<'a> {
         if header.hash(collection, seq) != job.head.hash() {
             fault(block_fault(job, 128, "the block's hash differs from that of its header"));
         }
+        // Report the faults inside the block.
         self.whole &= found.faults.is_empty();
         for inner in &found.faults {
             let mut outer = block_fault(job, 0, &inner.what);
@@ -169,6 +172,7 @@ impl<'a> Auditor<'a> {
         }
         self.tree.add_block(job, &found.hashes, fault)?;
         self.count(job, &found.tally);
+        // Pass the leaves to the caller as a reader would see them.
         let has_hidden = self.store.hidden.meets(header.first_seq, seq);
         for leaf in &mut found.leaves {
             if has_hidden && self.store.hidden.contains(leaf.seq) {

@@ -1,8 +1,8 @@
 //! The right edge of a verified tree. It is computed with additional leaves first, then checked by
 //! `tree.rs`, and only then adopted.
 //!
-//! A lost leaf hides its group, the sixteen leaves of its half tile: without its hash, no root in the
-//! group can be computed. The root of a whole group is stored, so the tree continues after the group.
+//! A *group* is the sixteen leaves of a half tile. A lost leaf makes its group *unresolved*: without its hash, no
+//! root in the group can be computed. The root of a whole group is stored, so the tree continues after the group.
 
 use crate::error::Result;
 use crate::ledger::tree::tiles::{self, HALF_WIDTH, Levels};
@@ -15,7 +15,7 @@ pub(super) type GroupRoot<'a> = &'a mut dyn FnMut(u64) -> Result<Option<Hash>>;
 #[derive(Clone)]
 pub(super) struct Edge {
     frontier: Frontier,
-    /// The number of leaves after the frontier, which are in a hidden group.
+    /// The number of leaves after the frontier. They are in an unresolved group.
     hidden: u64,
 }
 
@@ -25,7 +25,7 @@ pub(super) struct Grown {
     pub edge: Option<Edge>,
     /// The stored hashes above the leaves that the new leaves complete.
     pub levels: Levels,
-    /// The requested roots. Those inside a hidden group are missing.
+    /// The requested roots. Those inside an unresolved group are missing.
     pub roots: Vec<(u64, Hash)>,
 }
 
@@ -40,12 +40,12 @@ impl Edge {
         self.frontier.size() + self.hidden
     }
 
-    /// The frontier of all leaves; `None` in a hidden group.
+    /// The frontier of all leaves; `None` in an unresolved group.
     pub fn frontier(&self) -> Option<&Frontier> {
         (self.hidden == 0).then_some(&self.frontier)
     }
 
-    /// Adds leaf hashes, `None` for lost leaves. `wanted` lists the sizes whose roots are requested,
+    /// Adds leaf hashes, `None` for lost leaves. `root_sizes` lists the sizes whose roots are requested,
     /// ascending. The tree must be smaller than all of them.
     pub fn grown(
         &self,

@@ -79,7 +79,7 @@ pub(super) struct Tree<'a> {
 }
 
 impl<'a> Tree<'a> {
-    /// The tree of the leaves before `start_seq`, in a ledger of `size` leaves. `wanted` are the sizes
+    /// The tree of the leaves before `start_seq`, in a ledger of `size` leaves. `root_sizes` are the sizes
     /// whose roots are needed.
     pub fn new(
         store: &Store,
@@ -148,6 +148,7 @@ impl<'a> Tree<'a> {
 
     fn add_leaves(&mut self, job: &Job, hashes: &[Option<Hash>], fault: Report<'_>) -> Result<()> {
         let first_seq = job.head.first_seq();
+        // Prefer the computed hashes, and fill their gaps with stored ones.
         let stored = self.stored_leaves(first_seq..first_seq + job.head.count())?;
         let by_leaves = stored.iter().enumerate();
         let by_leaves = by_leaves.map(|(at, tile)| hashes.get(at).copied().flatten().or(*tile));
@@ -156,6 +157,7 @@ impl<'a> Tree<'a> {
         let differing: Vec<usize> = (0..stored.len()).filter(differs).collect();
         let grown = self.grown(&by_leaves)?;
         let is_right = self.has_right_root(grown.as_ref(), job);
+        // If only the stored hashes give the header's root, the leaves are damaged and the tiles are intact.
         if is_right == Some(false) && !differing.is_empty() {
             let by_tiles = stored.iter().zip(&by_leaves).map(|(tile, leaf)| tile.or(*leaf));
             let by_tiles = self.grown(&by_tiles.collect::<Vec<_>>())?;
@@ -218,7 +220,7 @@ impl<'a> Tree<'a> {
         self.adopt(grown, fault)
     }
 
-    /// The whole groups whose stored roots differ from those in `grown`.
+    /// The whole groups whose stored roots differ from those in `extension`.
     fn differing_groups(&mut self, grown: Option<&Grown>) -> Result<Vec<u64>> {
         let Some((edge, grown)) = self.edge.as_ref().zip(grown) else { return Ok(Vec::new()) };
         let mut differing = Vec::new();
@@ -251,7 +253,7 @@ impl<'a> Tree<'a> {
         edge.grown(hashes, self.wanted, &mut |group| group_root(levels, group)).map(Some)
     }
 
-    /// Makes `grown` the current tree, and compares the stored hashes above its new leaves.
+    /// Makes `extension` the current tree, and compares the stored hashes above its new leaves.
     fn adopt(&mut self, grown: Option<Grown>, fault: Report<'_>) -> Result<()> {
         let Some((edge, grown)) = self.edge.take().zip(grown) else { return Ok(()) };
         for (level, hashes) in (0u8..).zip(&grown.levels).skip(1) {
@@ -291,7 +293,7 @@ fn without(job: &Job, hashes: &[Option<Hash>], groups: &[u64]) -> Vec<Option<Has
     (job.head.first_seq()..).zip(hashes).map(keep).collect()
 }
 
-/// A fault of the leaf at `place` in the job's block. Its offset is that of the document.
+/// A fault of the leaf at `leaf_index` in the job's block. Its offset is that of the document.
 fn leaf_fault(job: &Job, place: u64, what: String) -> Fault {
     let frame = job.head.frame_of(FrameKind::Bodies, place);
     let offset = job.offset + frame.offset;
@@ -299,7 +301,7 @@ fn leaf_fault(job: &Job, place: u64, what: String) -> Fault {
     Fault { offset, seq, ..block_fault(job, 0, &what) }
 }
 
-/// A fault in the head of the job's block, at offset `at`.
+/// A fault in the head of the job's block, at offset `field_offset`.
 pub(super) fn block_fault(job: &Job, at: u64, what: &str) -> Fault {
     Fault {
         kind: FaultKind::Damaged,

@@ -326,6 +326,7 @@ pub(super) fn check_files(store: &Store, fault: Report<'_>) -> Result<LedgerPosi
         .map(|level| size_of(store, &store.tile_path(level)))
         .collect::<Result<_>>()?;
     drop(appender);
+    // Compare the names and lengths with those that the end of the ledger implies.
     let mut say = |kind, path: PathBuf, offset, what: &str| {
         fault(Fault { kind, path, offset, block: None, seq: None, what: what.to_owned() });
     };
@@ -439,7 +440,7 @@ pub(super) fn report(error: &Error, path: &Path, fault: Report<'_>) -> Result<()
     Ok(())
 }
 
-/// The offset in `error`; `otherwise` if it has none.
+/// The offset in `error`; `default_offset` if it has none.
 fn place_of(error: &Error, otherwise: u64) -> Result<u64> {
     match error.code() {
         Code::Corrupt | Code::Unsupported => {

@@ -222,8 +222,7 @@ impl Ledger {
         result.map(|()| position)
     }
 
-    /// Notes that everything after `durable` may be lost in a power loss, so that the next sync includes
-    /// it.
+    /// Marks everything after `durable` as dirty, so that the next sync includes it.
     pub fn note_unsynced(&self, durable: &LedgerPosition) -> Result<()> {
         let mut appender = self.store.lock();
         let end = self.store.current().end;

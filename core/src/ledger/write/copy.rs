@@ -127,12 +127,13 @@ struct BlockCopier<'a> {
     has_leaf_level: bool,
     /// The tree before the next block.
     edge: Frontier,
-    /// The file that was read last, with its cache id. The id is needed because a purge replaces a file under the same name.
+    /// The file that was read last, with its cache id. The id is needed because a purge replaces a file under the
+    /// same name.
     held: Option<(u64, Window)>,
 }
 
 impl BlockCopier<'_> {
-    /// Reads block `id`, and advances the edge to its end.
+    /// Reads block `id`, and advances the frontier to its end.
     fn whole_block(&mut self, id: u64) -> Result<SealedBlock> {
         loop {
             let view = self.source.loaded()?;

@@ -1,6 +1,6 @@
-//! Appends blocks whose leaves were read from the log of another machine. All hashes are computed again, so a block is only
-//! added if it equals the original. Documents that were erased there are missing here too. A restore to a moment also appends
-//! the beginning of a block, under a new header.
+//! Appends blocks whose leaves were read from the log of another machine. All hashes are computed again, so a block
+//! is only added if it equals the original. Documents that were erased there are missing here too. A point-in-time
+//! restore also appends the first leaves of a block, under a new header.
 
 use super::seal::{SealedBlock, add_header, load_frontier};
 use crate::error::{Code, Error, Result};
@@ -32,7 +32,8 @@ pub(super) struct ChainEnd {
 }
 
 impl Ledger {
-    /// Appends the next block without a sync. `closing` is the leaf of its header. Returns the length of the stored block.
+    /// Appends the next block without a sync. `header_leaf` is the leaf of its header. Returns the length of the
+    /// stored block.
     ///
     /// Returns `integrity_violation` if the block does not continue this ledger.
     pub fn append_received(&self, leaves: &[StoredLeaf], closing: &Leaf) -> Result<u64> {
@@ -41,7 +42,8 @@ impl Ledger {
         Ok(block.bytes.len() as u64)
     }
 
-    /// Appends those leaves of the next block of `source` that are before `end_seq`, without a sync. They keep their hashes.
+    /// Appends those leaves of the next block of `source` that are before `end_seq`, without a sync. They keep their
+    /// hashes.
     pub fn append_beginning(&self, source: &Ledger, end_seq: u64) -> Result<()> {
         let first_seq = self.position().end_seq;
         let mut leaves = source.checked_blocks(first_seq..source.position().end_seq, 0)?;
@@ -59,7 +61,8 @@ impl Ledger {
 }
 
 impl ChainEnd {
-    /// Encodes the next block, whose header must be `closing`, and advances to its end. After an error, this value must not be used.
+    /// Encodes the next block, whose header must be `header_leaf`, and advances to its end. After an error, this
+    /// value must not be used.
     pub fn seal(
         &mut self,
         store: &Store,
@@ -90,6 +93,7 @@ impl ChainEnd {
         let first_seq = self.frontier.size();
         let count = leaves.len() as u64;
         let block = first_seq..first_seq + count;
+        // Hash the leaves, and encode their frames.
         let mut hashes = hash_leaves(collection, leaves)?;
         let mut tally = Tally { last_time_us: i64::MIN, ..Tally::default() };
         let mut builder = BlockBuilder::default();
@@ -110,6 +114,7 @@ impl ChainEnd {
             };
             builder.push_slot(slot, options.frame_bytes, options.compression);
         }
+        // Extend the tree, and close the block with its header.
         let mut levels = Levels::default();
         extend(&mut self.frontier, &hashes, &mut levels);
         let header = BlockHeader {

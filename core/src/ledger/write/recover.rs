@@ -138,7 +138,7 @@ impl<'a> Truncator<'a> {
         }
         let offset = self.store.settled_end(&mut window, &self.end)?;
         if self.end.offset != offset {
-            // As above.
+            // A killed erasure may not have synced its rename either.
             self.store.sync_dir(self.store.dir())?;
             self.end.offset = offset;
         }
@@ -199,8 +199,8 @@ impl<'a> Truncator<'a> {
     }
 }
 
-/// Adds the complete blocks that follow a view on disk. A block is complete if its frames, its position in the chain, its leaves,
-/// the root in its header and its tiles all match.
+/// Adds the complete blocks that follow a view on disk. A block is complete if its frames, its position in the chain,
+/// its leaves, the root in its header and its tiles all match.
 struct BlockFollower<'a> {
     store: &'a Store,
     view: View,
@@ -233,7 +233,7 @@ impl BlockFollower<'_> {
         self.take(next, &mut window, head)
     }
 
-    /// Checks the block at the end of `next`. If it is complete, `next` becomes the view.
+    /// Checks the block at the end of `next_view`. If it is complete, `next_view` becomes the view.
     fn take(&mut self, mut next: View, window: &mut Window, head: BlockHead) -> Result<bool> {
         let end = &next.end;
         let header = head.header();

@@ -1,5 +1,5 @@
-//! Replaces damaged files of a ledger that is not in use, with blocks from another copy of its log. A new segment has the blocks of the
-//! old one, so its neighbours and all stored positions stay valid.
+//! Replaces damaged files of a ledger that is not in use, with blocks from another copy of its log. A new segment has
+//! the blocks of the old one, so its neighbours and all stored positions stay valid.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -21,12 +21,12 @@ use crate::ledger::store::Store;
 use crate::ledger::tree::levels::SegmentKind;
 use crate::proof::Frontier;
 
-/// Returns at least one block of the log. The first one begins with this leaf.
+/// Fetches at least one block from another copy of the log, starting at the given sequence number.
 type BlocksFrom<'a> = &'a dyn Fn(u64) -> Result<Vec<ReceivedBlock>>;
 
 impl Ledger {
-    /// Replaces the segments and tiles among the `damaged` files. The caller has checked that `source` has the same log. Each file is
-    /// replaced in one step, and stays as it is after an error.
+    /// Replaces the segments and tiles among the `damaged` files. The caller has checked that `source` has the same
+    /// log. Each file is replaced in one step, and stays as it is after an error.
     pub fn replace_files(&self, damaged: &[PathBuf], source: BlocksFrom<'_>) -> Result<()> {
         let store = &*self.store;
         let number_of = |path: &PathBuf| segment_number(path.file_name()?.to_str()?);
@@ -116,11 +116,11 @@ impl SegmentReplacer<'_> {
         let known_end =
             if number == end.segment { Some(end.end_seq) } else { self.end_of(number)? };
         let end_seq = known_end.unwrap_or(end.end_seq);
-        // If no file states where the segment has ended, the rule that has ended it decides again.
+        // If no file records the end of the segment, apply the size limit that ended it originally.
         let raw_bytes_max =
             known_end.map_or(store.options().segment_bytes_max(number), |_| u64::MAX);
 
-        // This kind allows other offsets than the restart point has.
+        // The flag `Rewritten` tells recovery that the offsets may differ from those in the restart point.
         let file = store.create_segment(path, number, SegmentKind::Rewritten)?;
         let mut offset = HEADER_BYTES as u64;
         let mut index = SparseIndex::default();
@@ -146,6 +146,7 @@ impl SegmentReplacer<'_> {
             self.chain = chain;
         }
 
+        // Finish and sync the file.
         let ChainEnd { frontier, blocks, head } = &self.chain;
         let fits = known_end.map_or(frontier.size() < end_seq, |seq| frontier.size() == seq);
         let trailer = index.trailer(offset, *blocks, frontier.size(), *head).filter(|_| fits);
@@ -157,6 +158,7 @@ impl SegmentReplacer<'_> {
         }
         file.sync_data().during("sync", path)?;
 
+        // Read the blocks back, and compare their checksum.
         let mut read_back = 0;
         for start in (HEADER_BYTES as u64..offset).step_by(STREAM_BYTES) {
             let mut bytes = vec![0; (offset - start).min(STREAM_BYTES as u64) as usize];

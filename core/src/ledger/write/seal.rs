@@ -156,7 +156,8 @@ impl PreparedBlock {
 impl Sealer {
     /// Continues at `end`.
     pub fn load(store: &Store, end: &LedgerPosition) -> Result<Sealer> {
-        // Each block needs this answer. A ledger that cannot give it must not accept leaves.
+        // Each block depends on whether the leaf level is stored. If that cannot be read, the ledger must not accept
+        // leaves.
         store.tree().has_leaf_level()?;
         let frontier = load_frontier(store, end)?;
         assert_eq!(frontier.size(), end.end_seq, "the tree continues at the end of the ledger");
@@ -222,7 +223,7 @@ fn check(leaf: &PendingLeaf<'_>, expected: bool, is_hidden: bool) -> Result<()> 
     }
 }
 
-/// Adds the header leaf of a block to the tally.
+/// Adds the header leaf of a block to `totals`.
 pub(in crate::ledger) fn add_header(tally: &mut Tally, header: &BlockHeader, collection: [u8; 16]) {
     let leaf = header.leaf(collection, header.first_seq + header.count);
     tally.add(LeafKind::BlockHeader, None, header.timestamp, 0);
@@ -237,7 +238,7 @@ pub(in crate::ledger) fn load_frontier(store: &Store, end: &LedgerPosition) -> R
     };
     let view = store.current();
     if view.tail.is_none() && store.archived().contains(&view, end.segment)? {
-        // Only a copy ends like this. The root in its next block confirms the tiles.
+        // Only a copy can end with an archived segment. The root in its next block confirms the tiles.
         return store.tree().frontier(end.end_seq);
     }
     let mut frontier = store.tree().frontier(before)?;

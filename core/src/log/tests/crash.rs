@@ -36,7 +36,7 @@ struct Truth {
     appended: AtomicU64,
     /// The oldest segment still needed.
     from: AtomicU64,
-    /// End of the log when segments were last retired; `base` is the next index at that time.
+    /// End of the log when segments were last retired; `base_index` is the next index at that time.
     known: Mutex<Option<Position>>,
     base: AtomicU64,
 }

@@ -1,12 +1,12 @@
-//! The pool of columns. A question reads the pieces of a column in order, and the next one does so again. If they do not
+//! The pool of columns. A query reads the pieces of a column in order, and the next one does so again. If they do not
 //! all fit, evicting the least recently used piece always evicts the one that is needed next.
 //!
 //! So a piece replaces only pieces that were not used since its own previous use. This is the rule of LIRS (Jiang and
-//! Zhang, SIGMETRICS 2002). A sweep that is too long keeps a fixed part of its pieces, and a new sweep replaces an old one
-//! in its second round.
+//! Zhang, SIGMETRICS 2002). A sweep that is too long keeps a fixed part of its pieces, and a new sweep replaces an
+//! old one in its second round.
 //!
-//! Pieces that are refused or evicted become *ghosts* by the same rule. A ghost has only a key. So a piece is a ghost if a
-//! larger pool would contain it.
+//! Pieces that are refused or evicted become *ghosts* by the same rule. A ghost has only a key. So a piece is a ghost
+//! if a larger pool would contain it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::BuildHasherDefault;
@@ -73,9 +73,9 @@ impl<V> Tier<V> {
 pub struct ColumnPool {
     cached: Tier<Bytes>,
     ghosts: Tier<()>,
-    /// Other pieces that were used lately.
+    /// The last uses of recent pieces that are neither cached nor ghosts.
     others: Tier<()>,
-    /// The bytes for which [`ColumnPool::missed_ns`] answers.
+    /// The amount of additional memory whose benefit [`ColumnPool::ghost_hit_ns`] estimates.
     covered_bytes: u64,
     time: u64,
 }

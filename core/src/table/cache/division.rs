@@ -1,5 +1,5 @@
-//! Decides how the memory of the cache is divided among its pools. It only computes: the cache reports what the pools use
-//! and miss, and applies the shares.
+//! Decides how the memory of the cache is divided among its pools. It only computes: the cache reports what the pools
+//! use and miss, and applies the shares.
 
 use super::key::POOLS;
 
@@ -37,13 +37,14 @@ impl Division {
         self.shares.iter().sum()
     }
 
-    /// The least memory that moves.
+    /// The smallest amount of memory that moves between two pools.
     pub fn step(&self) -> u64 {
         (self.capacity() / STEPS).max(1)
     }
 
-    /// Notes a missed hit of `pool` that has cost `missed_ns`. All other pools that have memory owe it equal parts of the
-    /// reward. So a share grows if its pool misses more than the average. When a step is due, the largest debtor pays.
+    /// Records a missed hit of `pool` that has cost `missed_ns`. All other pools that have memory owe it equal parts
+    /// of the reward. So a share grows if its pool misses more than the average. When a step is due, the largest
+    /// debtor pays.
     pub fn reward(&mut self, pool: usize, missed_ns: u64) {
         let shares = self.shares;
         let debtors = || others(pool).filter(|other| shares[*other] > 0);
@@ -58,7 +59,8 @@ impl Division {
         while self.balances[pool] >= self.step() as i64 {
             let giver = others(pool).min_by_key(|other| self.balances[*other]);
             let giver = giver.expect("there are others");
-            // The balances add up to 0, so this is a debt. It lapses as far as the giver has lost its share meanwhile.
+            // The balances add up to 0, so the donor has a debt. The part that exceeds its current share is
+            // cancelled.
             let due = self.balances[pool].min(-self.balances[giver]);
             self.balances[pool] -= due;
             self.balances[giver] += due;
@@ -66,7 +68,8 @@ impl Division {
         }
     }
 
-    /// Gives `pool` memory that other pools leave free, until it has `wanted` free bytes, or as many as they have.
+    /// Gives `pool` memory that other pools leave free, until it has `free_bytes_target` free bytes, or as many as
+    /// they have.
     pub fn fill_up(&mut self, pool: usize, wanted: u64, used: &PerPool) {
         for _ in others(pool) {
             let free = self.free(used);
@@ -107,7 +110,7 @@ fn others(pool: usize) -> impl Iterator<Item = usize> {
     (0..POOLS).filter(move |other| *other != pool)
 }
 
-/// `bytes` times `part` / `whole`, rounded down. 0 if `whole` is 0.
+/// `bytes * numerator / denominator`, rounded down. 0 if `denominator` is 0.
 fn scaled(bytes: u64, part: u64, whole: u64) -> u64 {
     (u128::from(bytes) * u128::from(part)).checked_div(whole.into()).unwrap_or(0) as u64
 }

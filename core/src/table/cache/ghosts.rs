@@ -1,8 +1,8 @@
 //! Estimates what more memory would save for small pieces.
 //!
-//! A *ghost* is the key of a piece that was evicted lately. The ghosts cover a fixed number of bytes. If a lookup finds a
-//! ghost, a cache with so many more bytes would have had a hit. Only keys with certain hashes become ghosts, and each of
-//! them represents the others (Waldspurger et al., "Efficient MRC construction with SHARDS", FAST 2015).
+//! A *ghost* is the key of a piece that was evicted recently. The ghosts cover a fixed number of bytes. If a lookup
+//! finds a ghost, a cache with so many more bytes would have had a hit. Only keys with certain hashes become ghosts,
+//! and each of them represents the others (Waldspurger et al., "Efficient MRC construction with SHARDS", FAST 2015).
 //!
 //! A race between threads can lose a ghost, which only makes the estimate a little less exact.
 
@@ -30,7 +30,7 @@ pub struct Ghosts {
     slots: Box<[AtomicU64]>,
     /// The bytes of all sampled pieces that were evicted. It wraps around.
     clock: AtomicU32,
-    /// One in 2^`shift` keys is sampled.
+    /// One in 2^`sample_shift` keys is sampled.
     shift: AtomicU32,
     /// A ghost ends when the clock has advanced by this much.
     sample_bytes: AtomicU32,
@@ -54,7 +54,7 @@ impl Ghosts {
         self.sample_bytes.store((bytes >> shift) as u32, Relaxed);
     }
 
-    /// Notes the eviction of a piece.
+    /// Records the eviction of a piece.
     pub fn add(&self, key: CacheKey, bytes: u64) {
         if let Some((slot, tag)) = self.slot(key).filter(|_| bytes <= PIECE_BYTES_MAX) {
             let clock = self.clock.fetch_add((bytes + ENTRY_OVERHEAD_BYTES) as u32, Relaxed);

@@ -33,7 +33,7 @@ pub enum Kind {
     Tables,
     /// Half tiles of a Merkle tree.
     Tiles,
-    /// Decoded parts of columns. They are large, and a question reads many of them in order.
+    /// Decoded parts of columns. They are large, and a query reads many of them in order.
     Columns,
 }
 

@@ -1,5 +1,5 @@
-//! A pool for one kind of small pieces. `quick_cache` chooses what to evict: a new piece is *cold*, and is evicted soon
-//! unless it is used again. Then it becomes *hot*.
+//! A pool for one kind of small pieces. `quick_cache` chooses what to evict: a new piece is *cold*, and is evicted
+//! soon unless it is used again. Then it becomes *hot*.
 
 use std::hash::BuildHasherDefault;
 use std::sync::Arc;
@@ -16,12 +16,12 @@ use super::recent::RecentKeys;
 /// Expected length of a piece. `quick_cache` uses fewer shards if they would have less than 32 pieces.
 const ITEM_BYTES: u64 = 2 << 10;
 
-/// One in this many bytes is for cold pieces. The capacity of a shard is always a multiple of it, because `quick_cache`
-/// would otherwise round the hot part down with each new capacity.
+/// One in this many bytes is for cold pieces. The capacity of a shard is always a multiple of it, because
+/// `quick_cache` would otherwise round the hot part down with each new capacity.
 const COLD_ONE_IN: u64 = 32;
 
-/// The number of shards for pieces other than records. A shard refuses a piece that is larger than itself, and the index
-/// of a table can have 200 KB.
+/// The number of shards for pieces other than records. A shard refuses a piece that is larger than itself, and the
+/// index of a table can have 200 KB.
 const SHARDS_MAX: usize = 32;
 
 #[derive(Clone)]
@@ -33,7 +33,7 @@ impl Weighter<CacheKey, Bytes> for ByBytes {
     }
 }
 
-/// Notes evicted pieces.
+/// Records evicted pieces.
 #[derive(Clone)]
 struct Evictions {
     ghosts: Arc<Ghosts>,
@@ -68,7 +68,7 @@ pub struct PiecePool {
 }
 
 impl PiecePool {
-    /// A pool without capacity, for a cache of `cache_bytes`. All pools share the keys in `cold`.
+    /// A pool without capacity, for a cache of `cache_bytes`. All pools share the keys in `evicted_cold`.
     pub fn new(kind: Kind, cache_bytes: u64, ghosts: Ghosts, cold: Arc<RecentKeys>) -> Self {
         let shards = 4 * std::thread::available_parallelism().map_or(1, usize::from);
         let shards = if kind == Kind::Records { shards } else { shards.min(SHARDS_MAX) };
@@ -96,7 +96,7 @@ impl PiecePool {
         &self.evictions.ghosts
     }
 
-    /// Stores `piece` under `key`. If it was lately evicted while it was cold, it counts as used again.
+    /// Stores `piece` under `key`. If it was recently evicted while it was cold, it counts as used again.
     pub fn insert(&self, key: CacheKey, piece: Bytes) {
         let is_back = self.evictions.cold.contains(key);
         self.pieces.insert(key, piece);

@@ -24,7 +24,7 @@ impl RecentKeys {
         RecentKeys { slots, events: AtomicU32::new(0) }
     }
 
-    /// Notes an event of `key`. Returns whether one of the last `events` had this key too.
+    /// Records an event of `key`. Returns whether one of the last `recent_count` events had this key too.
     pub fn note(&self, key: CacheKey, events: u32) -> bool {
         let hash = hash(key);
         let number = self.events.fetch_add(1, Relaxed);

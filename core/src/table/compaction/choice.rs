@@ -33,7 +33,7 @@ use crate::sorting::ColdSort;
 use crate::table::LEVEL_COUNT_MAX;
 use crate::table::footer::TableMeta;
 
-/// The most urgent compaction that can run while the tables in `busy` are compacted by others.
+/// The most urgent compaction that can run while the tables in `being_compacted` are compacted by others.
 /// `levels` has level 0 from new to old, and the deeper levels in the order of their keys.
 pub fn pick(
     levels: &[Vec<&TableMeta>],
@@ -99,7 +99,7 @@ impl<'a> Choice<'a> {
             return Some(job(0, 1, &moved, true));
         }
 
-        // The tables that are left out are newer, so they can stay on level 0.
+        // The tables that are skipped are newer, so they can stay on level 0.
         let oldest = self.within_limits(tables.iter().rev());
         let mut groups = overlapping_groups(&oldest);
         groups.cold_sort_by_key(|group| group.iter().map(|table| table.min_seq).min());

@@ -134,7 +134,7 @@ impl Chunk {
         self.slots.len()
     }
 
-    /// Length of the parts of keys that are not in the slots.
+    /// The total length of the key tails, which are stored outside the entries.
     pub fn tail_bytes(&self) -> usize {
         self.tails.len()
     }
@@ -169,7 +169,7 @@ impl Chunk {
         self.slots.first().is_some_and(|slot| self.is_before(slot, &wanted, boundary))
     }
 
-    /// Whether `slot` is before `boundary`, whose key and rank are also in `wanted`.
+    /// Whether `entry` is before `boundary`, whose key and rank are also in `seek_key`.
     #[inline]
     fn is_before(&self, slot: &Slot, wanted: &Slot, boundary: &Boundary<'_>) -> bool {
         match order(slot, &self.tails, wanted, tail_of(boundary.key)) {
@@ -200,13 +200,13 @@ impl Chunk {
             && slot.rest(&self.tails).1 == tail_of(key)
     }
 
-    /// Rank and sequence number of the entry at index `at`.
+    /// Rank and sequence number of the entry at index `index`.
     #[inline]
     pub fn hit(&self, at: usize) -> Option<Hit> {
         self.slots.get(at).map(|slot| Hit { rank: slot.rank, seq: slot.seq })
     }
 
-    /// Appends the key of the entry at index `at` to `out`, if there is one.
+    /// Appends the key of the entry at index `index` to `out`, if there is one.
     #[inline]
     pub fn append_key(&self, at: usize, out: &mut Vec<u8>) {
         if let Some(slot) = self.slots.get(at) {

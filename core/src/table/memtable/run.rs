@@ -20,7 +20,7 @@ const COPIED_CHUNKS_MIN: usize = 8;
 pub(super) struct Run {
     chunks: Vec<Arc<Chunk>>,
     entries: usize,
-    /// Length of the parts of keys that are not in the slots.
+    /// The total length of the key tails in all chunks.
     tail_bytes: usize,
 }
 
