@@ -310,7 +310,7 @@ impl Folder {
     /// Removes a segment from the log. Renames it to a spare name if a spare is needed and the file
     /// can be reused and has the usual size, otherwise deletes it. The caller makes this durable with
     /// [`Folder::sync_names`], and only then passes the spare to [`Folder::keep`].
-    pub fn take_out(&self, (generation, bytes): (u64, u64)) -> Result<Option<&'static str>> {
+    pub fn take_out(&self, generation: u64, bytes: u64) -> Result<Option<&'static str>> {
         let path = self.segment_path(generation);
         let name = SPARE_NAMES.iter().find(|name| !self.spares.contains(name));
         let is_reusable = generation >= self.reusable_from

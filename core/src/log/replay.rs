@@ -190,6 +190,7 @@ fn conclude(
     recovered: &mut Recovered,
 ) -> Result<()> {
     let end = Position { generation: window.generation, offset: stop.at };
+    assert!(recovered.watermark <= end.offset, "the watermark covers only replayed frames");
     recovered.end = end;
     if known_end.is_some_and(|known| known > end) {
         let words = match stop.ending {

@@ -25,6 +25,14 @@ const GROUP_BYTES_KEPT: usize = 4 << 20;
 /// A segment is short if its length is at most its capacity divided by this: 256 KiB with default settings.
 const SHORT_SHARE: u64 = 64;
 
+/// A segment that precedes the live one.
+#[derive(Clone, Copy, Debug)]
+struct CompleteSegment {
+    generation: u64,
+    /// The length of its file.
+    bytes: u64,
+}
+
 /// Appends to the log of one database.
 ///
 /// ```text
@@ -34,8 +42,8 @@ const SHORT_SHARE: u64 = 64;
 pub struct LogWriter {
     folder: Folder,
     live: Live,
-    /// Complete segments, oldest first, as pairs of generation and length.
-    older: VecDeque<(u64, u64)>,
+    /// Complete segments, oldest first.
+    older: VecDeque<CompleteSegment>,
     /// Frames that are appended but not yet written.
     group: Vec<u8>,
     /// Whether the folder had a newer key than the live segment when the group began. The group then goes to a new
@@ -75,7 +83,9 @@ impl LogWriter {
             }
             newest + 1
         };
-        let sizes = generations.iter().map(|older| Ok((*older, folder.segment_size(*older)?)));
+        let sizes = generations.iter().map(|&generation| {
+            Ok(CompleteSegment { generation, bytes: folder.segment_size(generation)? })
+        });
         let older = sizes.collect::<Result<_>>()?;
         let mut live = folder.prepare(generation, 0)?;
         folder.install(&mut live)?;
@@ -145,6 +155,8 @@ impl LogWriter {
         if !self.live.fits(group.len() as u64) || self.has_earlier_key {
             self.rotate(group.len() as u64)?;
         }
+        assert!(self.live.fits(group.len() as u64), "a group never spans two segments");
+        assert!(self.live.synced <= self.live.end, "a watermark covers only written frames");
         if group.len() < LARGE_GROUP_BYTES {
             self.live.drop_cached_units();
         }
@@ -165,9 +177,10 @@ impl LogWriter {
             self.folder.discard(&next.path);
             return Err(error);
         }
+        assert_eq!(self.live.synced, self.live.end, "a segment is durable before the next begins");
         self.folder.install(&mut next)?;
         let ended = std::mem::replace(&mut self.live, next);
-        self.older.push_back((ended.generation, ended.end));
+        self.older.push_back(CompleteSegment { generation: ended.generation, bytes: ended.end });
         self.has_earlier_key = false;
         Ok(())
     }
@@ -292,10 +305,11 @@ impl LogWriter {
     pub fn retire(&mut self, before_generation: u64) -> Result<()> {
         self.folder.gate.check()?;
         while let Some(oldest) = self.older.front().copied() {
-            if oldest.0 >= before_generation {
+            if oldest.generation >= before_generation {
                 break;
             }
-            let spare = self.folder.take_out(oldest)?;
+            assert!(oldest.generation < self.live.generation, "the live segment is never retired");
+            let spare = self.folder.take_out(oldest.generation, oldest.bytes)?;
             self.older.pop_front();
             self.folder.sync_names()?;
             self.folder.keep(spare);
@@ -307,12 +321,12 @@ impl LogWriter {
     /// the preallocated rest.
     pub fn segments(&self) -> Vec<(u64, u64)> {
         let current = (self.live.generation, self.live.end);
-        self.older.iter().copied().chain([current]).collect()
+        self.older.iter().map(|it| (it.generation, it.bytes)).chain([current]).collect()
     }
 
     /// Total size of all segments, as in [`LogWriter::segments`].
     pub fn total_bytes(&self) -> u64 {
-        self.live.end + self.older.iter().map(|(_, bytes)| bytes).sum::<u64>()
+        self.live.end + self.older.iter().map(|it| it.bytes).sum::<u64>()
     }
 
     /// The generation of the current segment.
@@ -350,9 +364,8 @@ impl LogWriter {
     /// below `before_generation`. A power loss can bring the last deleted segment back, which is
     /// harmless, because no segment is missing between it and the others.
     pub fn clear(mut self, before_generation: u64) -> Result<()> {
-        let unneeded =
-            self.older.iter().take_while(|(generation, _)| *generation < before_generation);
-        let unneeded: Vec<u64> = unneeded.map(|(generation, _)| *generation).collect();
+        let unneeded = self.older.iter().take_while(|it| it.generation < before_generation);
+        let unneeded: Vec<u64> = unneeded.map(|it| it.generation).collect();
         for (number, generation) in unneeded.into_iter().enumerate() {
             if number > 0 {
                 self.folder.sync_names()?;

@@ -117,6 +117,16 @@ impl Cursor {
     }
 }
 
+/// An entry that a cursor has copied from a skip list.
+#[derive(Clone, Copy, Debug)]
+struct CopiedEntry {
+    /// The key is at `key_start..key_end` in the cursor's `keys`.
+    key_start: usize,
+    key_end: usize,
+    rank: u64,
+    seq: u64,
+}
+
 /// A cursor over the skip list of a memtable. It copies entries in batches, so that nothing is
 /// pinned between them.
 #[derive(Debug)]
@@ -125,7 +135,7 @@ pub(crate) struct MemoryCursor {
     direction: Direction,
     keys: Vec<u8>,
     /// The copied entries. Their keys are concatenated in `keys`.
-    slots: Vec<(usize, usize, u64, u64)>,
+    slots: Vec<CopiedEntry>,
     at: usize,
     batch_entries: usize,
 }
@@ -145,8 +155,8 @@ impl MemoryCursor {
     }
 
     fn entry(&self) -> Option<EntryRef<'_>> {
-        let &(start, end, rank, seq) = self.slots.get(self.at)?;
-        Some(EntryRef { key: &self.keys[start..end], rank, seq })
+        let &CopiedEntry { key_start, key_end, rank, seq } = self.slots.get(self.at)?;
+        Some(EntryRef { key: &self.keys[key_start..key_end], rank, seq })
     }
 
     fn step(&mut self) {
@@ -154,8 +164,8 @@ impl MemoryCursor {
         if self.at < self.slots.len() {
             return;
         }
-        let Some(&(start, end, rank, _)) = self.slots.last() else { return };
-        let key = self.keys[start..end].to_vec();
+        let Some(&CopiedEntry { key_start, key_end, rank, .. }) = self.slots.last() else { return };
+        let key = self.keys[key_start..key_end].to_vec();
         // The next batch starts after this entry in the direction of the cursor.
         let boundary = match (self.direction, rank.checked_sub(1)) {
             (Direction::Reverse, _) => Boundary::at(&key, rank),
@@ -173,9 +183,9 @@ impl MemoryCursor {
         let keys = &mut self.keys;
         let slots = &mut self.slots;
         self.table.visit(boundary, self.direction, self.batch_entries, |key, rank, seq| {
-            let start = keys.len();
+            let key_start = keys.len();
             key.append_to(keys);
-            slots.push((start, keys.len(), rank, seq));
+            slots.push(CopiedEntry { key_start, key_end: keys.len(), rank, seq });
         });
     }
 }

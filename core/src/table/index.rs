@@ -25,18 +25,29 @@ pub struct Place {
     pub bytes: u32,
 }
 
+/// A data block in an index that is being built.
+#[derive(Clone, Copy, Debug)]
+struct IndexedBlock {
+    /// The end of its separator in the builder's `separators`.
+    separator_end: usize,
+    /// The rank of the separator.
+    rank: u64,
+    handle: Place,
+}
+
 /// Collects separators and encodes the index.
 #[derive(Debug, Default)]
 pub struct IndexBuilder {
     separators: Vec<u8>,
-    blocks: Vec<(usize, u64, Place)>,
+    blocks: Vec<IndexedBlock>,
 }
 
 impl IndexBuilder {
     /// Appends a block with its separator.
     pub fn add(&mut self, separator: &[u8], rank: u64, place: Place) {
         self.separators.extend_from_slice(separator);
-        self.blocks.push((self.separators.len(), rank, place));
+        let separator_end = self.separators.len();
+        self.blocks.push(IndexedBlock { separator_end, rank, handle: place });
     }
 
     /// The number of blocks.
@@ -58,7 +69,7 @@ impl IndexBuilder {
         let mut heads = Vec::new();
         let mut offsets = Vec::new();
         let mut start = 0;
-        for &(end, rank, place) in &self.blocks {
+        for &IndexedBlock { separator_end: end, rank, handle: place } in &self.blocks {
             let suffix = &self.separators[start + common..end];
             start = end;
             heads.extend_from_slice(&head(suffix).to_le_bytes());

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::ArchivedSegments;
+use super::following::RefreshedSegment;
 use super::object::Object;
 use super::shelf::{Demand, Shelf, newest, shelf_name};
 use super::stub::Stub;
@@ -108,7 +109,8 @@ impl Ledger {
         for number in 1..=archived.last(&store.current())?.map_or(0, |last| last.number) {
             cancel.check()?;
             mends.then(|| archived.mend_objects(number)).transpose()?;
-            let (shelf, listing, stub) = archived.follow_segment(number)?;
+            let RefreshedSegment { prefix: shelf, listing, stub } =
+                archived.follow_segment(number)?;
             let trailer = &stub.outline.trailer;
             // The older object may be the last one with this document.
             archived.check_not_lost(trailer.first_seq, trailer.end_seq)?;

@@ -41,6 +41,16 @@ pub struct Followed {
     pub is_purged: bool,
 }
 
+/// An archived segment after a refresh.
+pub(super) struct RefreshedSegment {
+    /// The location of its objects.
+    pub prefix: Shelf,
+    /// The generations that exist under `prefix`.
+    pub listing: Listing,
+    /// The stub that names the newest usable objects.
+    pub stub: Arc<Stub>,
+}
+
 impl Ledger {
     /// Switches this handle to the newest objects, for a ledger in a backup or in a recovered replica. The caller
     /// logs an erasure for the missing documents. A segment is skipped if it fails with an error for which `is_lost`
@@ -51,7 +61,7 @@ impl Ledger {
         let mut followed = Followed::default();
         for number in 1..self.position().segment {
             let follow = || match archived.contains(&store.current(), number)? {
-                true => Ok(Some((archived.stub(number)?, archived.follow_segment(number)?.2))),
+                true => Ok(Some((archived.stub(number)?, archived.follow_segment(number)?.stub))),
                 false => Ok(None),
             };
             let (stored, stub) = match follow() {
@@ -141,7 +151,8 @@ impl ArchivedSegments<'_> {
             true => !archive.identity().can_be_late,
             false => !self.store.hidden.meets(it.first_seq, it.end_seq),
         });
-        let (shelf, listing, _) = archive.noting(self.follow_segment(number))?;
+        let RefreshedSegment { prefix: shelf, listing, .. } =
+            archive.noting(self.follow_segment(number))?;
         if archive.identity().can_be_late {
             self.check_not_lost(outline.trailer.first_seq, outline.trailer.end_seq)?;
         }
@@ -152,7 +163,7 @@ impl ArchivedSegments<'_> {
 
     /// Lets readers see the newest objects of the archived segment `number`. Returns their prefix, its objects, and
     /// their stub.
-    pub(super) fn follow_segment(&self, number: u32) -> Result<(Shelf, Listing, Arc<Stub>)> {
+    pub(super) fn follow_segment(&self, number: u32) -> Result<RefreshedSegment> {
         let file_id =
             || self.store.segment(&self.store.current(), number as usize - 1).map(|it| it.file_id);
         let before = file_id()?;
@@ -180,7 +191,7 @@ impl ArchivedSegments<'_> {
             }
         }
         if !is_changed {
-            return Ok((shelf, listing, stub));
+            return Ok(RefreshedSegment { prefix: shelf, listing, stub });
         }
         lost.remove(&stub.missing());
         let newer = Arc::new(Stub::new(stub.outline.clone(), objects));
@@ -196,7 +207,7 @@ impl ArchivedSegments<'_> {
             self.store.pool().forget(&self.store.segment_path(number));
             self.publish_replaced(segment, appender);
         }
-        Ok((shelf, listing, newer))
+        Ok(RefreshedSegment { prefix: shelf, listing, stub: newer })
     }
 
     /// Returns an error if a document from `first_seq` until `end_seq` is lost.

@@ -104,7 +104,7 @@ impl Ledger {
         let _turn = archived.stubs.turn.lock();
         let view = store.current();
         let Some(last) = archived.last(&view)? else { return Ok(false) };
-        let (_, _, stub) = archived.follow_segment(last.number)?;
+        let stub = archived.follow_segment(last.number)?.stub;
         archived.check_not_lost(last.trailer.first_seq, last.trailer.end_seq)?;
         archived.bring_back(last.number, stub, cancel)
     }
@@ -131,7 +131,7 @@ impl Ledger {
             if place.list(&outline.shelf)?.is_empty() {
                 break;
             }
-            let (_, _, stub) = archived.follow_segment(number)?;
+            let stub = archived.follow_segment(number)?.stub;
             archived.check_not_lost(outline.trailer.first_seq, outline.trailer.end_seq)?;
             let shelf = Shelf { place: place.clone(), folder: outline.shelf };
             match shelf.check(&stub, Depth::Content) {

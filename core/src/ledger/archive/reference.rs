@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use super::checking::Depth;
+use super::following::RefreshedSegment;
 use super::shelf::Shelf;
 use super::stub::Stub;
 use crate::disk::archive::Archive;
@@ -90,7 +91,8 @@ impl Ledger {
         let archived = self.store.archived();
         let view = self.store.current();
         let Some(segment) = archived.segment_at(&view, seq)? else { return Ok(Some(reference)) };
-        let (shelf, _, stub) = archived.follow_segment(segment.number)?;
+        let RefreshedSegment { prefix: shelf, stub, .. } =
+            archived.follow_segment(segment.number)?;
         archived.check_not_lost(reference.first_seq(), reference.end_seq())?;
         let Stub { mut outline, objects } = Stub::clone(&stub);
         shelf.place.address().clone_into(&mut outline.place);
@@ -214,7 +216,7 @@ impl Ledger {
             if segment.archived.is_some() {
                 let stub = match source.stub_like(&segment)? {
                     Some(stub) => Arc::new(stub),
-                    None => archived.follow_segment(number)?.2,
+                    None => archived.follow_segment(number)?.stub,
                 };
                 archived.bring_back(number, stub, &supervision::check_rights)?;
                 has_fetched = true;

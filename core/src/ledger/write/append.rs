@@ -92,6 +92,7 @@ impl Appender {
 
     fn append_to(&mut self, store: &Store, mut view: View, block: &SealedBlock) -> Result<()> {
         let end = view.end;
+        assert_eq!(block.first_seq, end.end_seq, "sequence numbers have no gaps");
         assert!(view.is_loaded(), "each block is added to the index of its segment");
         let count = |level| hashes_at(level, block.end_seq()) - hashes_at(level, end.end_seq);
         let is_whole = |level: u8| block.tiles[usize::from(level)].len() as u64 == count(level);

@@ -185,6 +185,7 @@ impl Sealer {
         let header_seq = first_seq + count;
         let mut levels = Levels::default();
         tiles::extend(&mut self.frontier, &hashes, &mut levels);
+        assert_eq!(self.frontier.size(), header_seq, "a header's root covers all earlier leaves");
         let merkle_root = self.frontier.root();
         let previous_hash = self.head;
         let id = self.blocks;
