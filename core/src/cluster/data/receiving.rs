@@ -51,6 +51,22 @@ pub fn interrupted(options: &Options, dir: &Path) -> Result<Option<(Target, Vec<
     node.map(|node| members::others_than(&node, options.group, None)).transpose()
 }
 
+/// The content of the file that marks a folder with an incomplete copy.
+#[derive(Debug)]
+struct CopyMarker {
+    /// The id of the database, or the random id of a new node's folder.
+    id: CollectionId,
+    /// The restart point that the copy replaces. It is empty for a new node.
+    restart: RestartPoint,
+}
+
+impl CopyMarker {
+    fn for_new_node(options: &Options) -> Self {
+        let id = CollectionId::random(&*options.host.random);
+        CopyMarker { id, restart: RestartPoint::default() }
+    }
+}
+
 /// A folder for a copy. It is locked until this value is dropped, so no other process changes it between two attempts
 /// to copy.
 #[derive(Debug)]
@@ -58,7 +74,7 @@ pub struct ReceivingFolder {
     options: Options,
     dir: PathBuf,
     /// The content of the marker file: see [`read_copy_marker`].
-    before: (CollectionId, RestartPoint),
+    before: CopyMarker,
     _lock: Box<dyn VfsLock>,
 }
 
@@ -78,10 +94,11 @@ impl ReceivingFolder {
         }
         let encryption = vfs.encryption().filter(|_| options.parent.is_none());
         let before = match replaced(vfs, dir)? {
-            Some(found) => {
+            Some((id, restart)) => {
+                let found = CopyMarker { id, restart };
                 // The last attempt to join may have been refused because it had no master key.
                 if let Some(encryption) = encryption
-                    && found.1.member.is_none()
+                    && found.restart.member.is_none()
                     && !is_encrypted_folder(vfs, dir)?
                 {
                     encryption.begin(dir, false)?;
@@ -96,7 +113,7 @@ impl ReceivingFolder {
                 if let Some(encryption) = encryption {
                     encryption.begin(dir, false)?;
                 }
-                let new = (CollectionId::random(&*options.host.random), RestartPoint::default());
+                let new = CopyMarker::for_new_node(options);
                 mark(vfs, dir, &new)?;
                 new
             }
@@ -116,11 +133,13 @@ impl ReceivingFolder {
         let vfs = &*options.host.vfs;
         let lock = take_lock(vfs, dir, false)?;
         let found = RestartPoint::load(vfs, dir, SHARD)?;
-        let before = found.filter(|(_, restart)| restart.member.is_some()).ok_or_else(|| {
-            Error::invalid(format!("{} does not contain a node of a cluster", dir.display()))
-        })?;
-        let log = open_stopped_log(options, dir, before.0)?;
-        let lacks_data = missing.map_or(before.1.is_light, |it| log.refusal(it).is_none());
+        let (id, restart) =
+            found.filter(|(_, restart)| restart.member.is_some()).ok_or_else(|| {
+                Error::invalid(format!("{} does not contain a node of a cluster", dir.display()))
+            })?;
+        let before = CopyMarker { id, restart };
+        let log = open_stopped_log(options, dir, id)?;
+        let lacks_data = missing.map_or(before.restart.is_light, |it| log.refusal(it).is_none());
         log.close()?;
         Ok(lacks_data.then(|| {
             let options = options.clone();
@@ -131,7 +150,7 @@ impl ReceivingFolder {
 
     /// Returns the random id of a new node's folder. It is the same after an interrupted copy.
     pub fn id(&self) -> [u8; 16] {
-        self.before.0.0
+        self.before.id.0
     }
 
     /// Whether the copy will be encrypted.
@@ -146,7 +165,7 @@ impl ReceivingFolder {
         mark(vfs, dir, &self.before)?;
         make_folders(vfs, dir, &FOLDERS)?;
         remove_restart_point(vfs, dir)?;
-        let log = self.before.1.member.is_none().then(|| log_folder(dir));
+        let log = self.before.restart.member.is_none().then(|| log_folder(dir));
         // The token may be the only one of an administrator, and no other node has it.
         let token = administrator::file_in(dir);
         for folder in FOLDERS.iter().map(|folder| dir.join(folder)).chain(log) {
@@ -161,7 +180,7 @@ impl ReceivingFolder {
 /// of group 0, and keeps those of further groups. The caller must hold the lock of the folder.
 pub(in crate::cluster) fn forget_node(options: &Options, dir: &Path) -> Result<()> {
     let vfs = &*options.host.vfs;
-    mark(vfs, dir, &(CollectionId::random(&*options.host.random), RestartPoint::default()))?;
+    mark(vfs, dir, &CopyMarker::for_new_node(options))?;
     remove_restart_point(vfs, dir)
 }
 
@@ -174,10 +193,10 @@ fn remove_restart_point(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
 }
 
 /// Stores the marker file of a folder with an incomplete copy.
-fn mark(vfs: &dyn Vfs, dir: &Path, (id, before): &(CollectionId, RestartPoint)) -> Result<()> {
+fn mark(vfs: &dyn Vfs, dir: &Path, before: &CopyMarker) -> Result<()> {
     Replacement::of(&dir.join(COPYING))
         .readers(Readers::Group)
-        .write(vfs, &before.encode(*id, SHARD))
+        .write(vfs, &before.restart.encode(before.id, SHARD))
 }
 
 /// A copy that is being received.

@@ -44,8 +44,7 @@ pub fn answer<C: GroupTypes>(
     if !is_question(request) {
         return None;
     }
-    let (own, ..) = log.newest();
-    let own = own?;
+    let own = log.newest().vote?;
     let leader = request.vote.leader_id;
     match own.leader_id == leader {
         true => Some(Ok(None)),

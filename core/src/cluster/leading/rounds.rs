@@ -272,7 +272,7 @@ where
             }
             (metrics.id, metrics.membership_config.clone())
         };
-        let (vote, ..) = self.log.newest();
+        let vote = self.log.newest().vote;
         if vote.is_some_and(|vote| vote.leader_id.term > term) {
             return Err(ended());
         }

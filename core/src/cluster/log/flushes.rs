@@ -58,6 +58,10 @@ impl Flushes {
         loop {
             let due = std::mem::take(&mut *self.waiting.lock());
             let Some((newest, _)) = due.last() else { return };
+            debug_assert!(
+                due.iter().all(|(batch, _)| batch <= newest),
+                "a sync covers all entries that it reports as durable"
+            );
             let synced = match bug!("report_without_sync") {
                 true => Ok(()),
                 false => shared.commit(*newest).map_err(|error| error.to_string()),

@@ -116,7 +116,7 @@ impl EntryIndex {
         if self.is_empty() {
             *self = EntryIndex { first_index: id.index, ..EntryIndex::default() };
         }
-        debug_assert_eq!(id.index, self.end_index());
+        debug_assert_eq!(id.index, self.end_index(), "the entries of a Raft log have no gaps");
         let offset_units = (place.start.offset / ALIGN_BYTES) as u32;
         self.places.push_back(FrameSlot { offset_units, frame_bytes: place.bytes });
         self.generations.push(id.index, place.start.generation);

@@ -63,6 +63,27 @@ impl RaftLogOptions {
     }
 }
 
+/// The vote and the progress of a Raft log at one moment. They may not be synced yet.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RaftLogSummary {
+    /// The newest vote.
+    pub vote: Option<Vote>,
+    /// The last entry, or the last purged one if the log is empty.
+    pub last: Option<LogId>,
+    /// The newest entry known to be committed.
+    pub committed: Option<LogId>,
+}
+
+/// What [`replay`] has found in the files of a log.
+struct ReplayedLog {
+    /// The vote, the commit position and the index of the entries.
+    state: GroupState,
+    /// The segments, and the position at which writing continues.
+    recovered: Recovered,
+    /// Whether an entry erases documents.
+    has_erasure: bool,
+}
+
 /// The log of one Raft group on this node. Clones refer to the same log.
 #[derive(Clone, Debug)]
 pub struct RaftLog {
@@ -77,7 +98,7 @@ impl RaftLog {
     pub fn open(options: &RaftLogOptions) -> Result<(RaftLog, Recovered)> {
         let pool = Arc::new(FilePool::new(options.vfs.clone(), SEGMENTS_OPEN_MAX));
         let frames = FrameReader::new(pool, &options.dir, options.database_id);
-        let (state, recovered, orders_erasure) = replay(options, &frames)?;
+        let ReplayedLog { state, recovered, has_erasure } = replay(options, &frames)?;
         let log_options = LogOptions {
             segment_bytes: options.segment_bytes,
             ..LogOptions::new(options.database_id)
@@ -86,7 +107,7 @@ impl RaftLog {
         let writer = LogWriter::open(options.vfs.clone(), &options.dir, log_options, found)?;
         let group = Group::new(options.group, state);
         let shared = Shared::new(writer, frames, group, options.env.clone());
-        Ok((RaftLog { shared: Arc::new(shared), orders_erasure }, recovered))
+        Ok((RaftLog { shared: Arc::new(shared), orders_erasure: has_erasure }, recovered))
     }
 
     /// Returns the number of the group.
@@ -112,9 +133,13 @@ impl RaftLog {
     }
 
     /// Returns the newest vote, the last entry, and the newest entry known to be committed.
-    pub(crate) fn newest(&self) -> (Option<Vote>, Option<LogId>, Option<LogId>) {
+    pub(crate) fn newest(&self) -> RaftLogSummary {
         let state = self.shared.group.state.lock();
-        (state.hard.vote, state.last(), state.hard.committed)
+        RaftLogSummary {
+            vote: state.hard.vote,
+            last: state.last(),
+            committed: state.hard.committed,
+        }
     }
 
     /// Returns the last entry, and the index of the last one that has changed the members since the log was opened, or
@@ -198,8 +223,8 @@ impl RaftLog {
     }
 }
 
-/// Rebuilds the state of the group from the frames in the log. Also returns whether an entry orders an erasure.
-fn replay(options: &RaftLogOptions, frames: &FrameReader) -> Result<(GroupState, Recovered, bool)> {
+/// Rebuilds the state of the group from the frames in the log.
+fn replay(options: &RaftLogOptions, frames: &FrameReader) -> Result<ReplayedLog> {
     let mut orders_erasure = false;
     let mut state = GroupState::new(options.cache_bytes);
     let mut oldest_needed = 1;
@@ -243,5 +268,5 @@ fn replay(options: &RaftLogOptions, frames: &FrameReader) -> Result<(GroupState,
     if let Some(what) = state.missing() {
         return Err(lost(format!("group {}: {what}", options.group)));
     }
-    Ok((state, recovered, orders_erasure))
+    Ok(ReplayedLog { state, recovered, has_erasure: orders_erasure })
 }

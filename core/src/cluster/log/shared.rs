@@ -130,6 +130,7 @@ impl Shared {
             let covered = write_batch(&mut writer, &mut turn)?;
             (covered, writer.log()?.sync_handle(), writer.take_written_bytes())
         };
+        assert!(covered >= batch, "a batch is written before the sync that acknowledges it");
         // The writer is free during the sync, so Raft can append further entries. They belong to the next batch. If
         // the sync fails, the other threads find the log unusable when they become the committer.
         let synced = self.counted(bytes, || handle.sync())?;
@@ -197,6 +198,10 @@ impl Shared {
             let oldest = writer.log()?.segments()[0].0;
             let current = writer.log()?.current_generation();
             let before = needed.map_or(current, |needed| needed.min(current)).max(oldest);
+            assert!(
+                needed.is_none_or(|needed| before <= needed),
+                "a segment is recycled only after all its entries were purged or truncated"
+            );
             // The state must survive the recycling of its segment. Copy it to the newest segment, and sync that one
             // first.
             writer.push_state(hard, Some(before))?;

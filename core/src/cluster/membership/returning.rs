@@ -48,7 +48,7 @@ use openraft::type_config::TypeConfigExt;
 use crate::cluster::consensus::Node;
 use crate::cluster::data::missing::MissingEntries;
 use crate::cluster::leading::rounds::Support;
-use crate::cluster::log::raft_log::RaftLog;
+use crate::cluster::log::raft_log::{RaftLog, RaftLogSummary};
 use crate::cluster::types::{GroupTypes, LogId, NodeId, Vote};
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;
@@ -95,7 +95,7 @@ impl Known {
     pub fn of<C: GroupTypes>(node: &Node<C>, log: &RaftLog, other: NodeId) -> Self {
         let metrics = node.metrics().borrow_watched().clone();
         let leads = metrics.state == ServerState::Leader;
-        let (vote, last, committed) = log.newest();
+        let RaftLogSummary { vote, last, committed } = log.newest();
         let matched = metrics.replication.as_ref().and_then(|all| all.get(&other).copied());
         Known {
             vote: if leads { Some(metrics.vote) } else { vote },
@@ -161,7 +161,7 @@ impl Probation {
             metrics.membership_config.voter_ids().all(is_own) && !is_own(leader.leader_id.voted_for)
         };
         // The message may be older than the removal of all other voters.
-        let (own, ..) = log.newest();
+        let own = log.newest().vote;
         let fails = is_alone && !own.is_some_and(|own| *leader < own);
         if fails {
             self.set(Phase::Failed);
@@ -196,7 +196,7 @@ impl Probation {
     /// Returns what the node `local_id` with this `log` can state about its votes. `None` while it may have forgotten
     /// one.
     pub fn support(&self, own: NodeId, log: &RaftLog) -> Option<Support> {
-        let (vote, ..) = self.knows_votes().then(|| log.newest())?;
+        let vote = self.knows_votes().then(|| log.newest().vote)?;
         Some(Support { node: own, term: vote?.leader_id.term })
     }
 
@@ -310,7 +310,8 @@ impl<C: GroupTypes> Returning<C> {
                     promised: answers.promised.max(Some(lost.last)),
                     ..Answers::default()
                 };
-                (begun, settled) = (C::now(), None);
+                begun = C::now();
+                settled = None;
                 continue;
             }
             // Record the response, or repeat a request that got none.
@@ -355,7 +356,7 @@ impl<C: GroupTypes> Returning<C> {
         };
         let end = LogId::new_term_index(u64::MAX, u64::MAX);
         let vote = Vote::new(newest.term, newest.voted_for);
-        let (mut own, ..) = self.log.newest();
+        let mut own = self.log.newest().vote;
         while own.is_none_or(|own| own.leader_id.term < newest.term) {
             let mut request = VoteRequest::<C>::new(vote, Some(end));
             // After a start or a message of a leader, Raft refuses to vote for some time, unless that leader transfers
@@ -369,7 +370,7 @@ impl<C: GroupTypes> Returning<C> {
 
     /// Lets the node take part in its group. `required` is the entry that it needs to complete the rejoin.
     fn proceed(&self, newest: Option<LogId>) {
-        let (_, last, _) = self.log.newest();
+        let last = self.log.newest().last;
         match newest.filter(|newest| last < Some(*newest)) {
             Some(newest) => self.probation.set(Phase::Behind(newest)),
             None => {

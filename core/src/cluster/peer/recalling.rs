@@ -61,8 +61,10 @@ pub(super) fn recall(
         let known = Known::of(node, log, from.node);
         let id = |id: Option<LogId>| id.as_ref().map(convert::log_id);
         answer.vote = known.vote.as_ref().map(convert::vote);
-        (answer.last, answer.committed) = (id(known.last), id(known.committed));
-        (answer.leads, answer.acknowledged) = (known.leads, id(known.acknowledged));
+        answer.last = id(known.last);
+        answer.committed = id(known.committed);
+        answer.leads = known.leads;
+        answer.acknowledged = id(known.acknowledged);
     }
     Ok(answer)
 }

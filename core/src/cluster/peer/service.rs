@@ -220,7 +220,7 @@ impl PeerService {
     ) -> Answer<wire::VoteResponse> {
         let request = request.into_inner();
         self.check(request.target.as_ref())?;
-        let (own, ..) = self.log.newest();
+        let own = self.log.newest().vote;
         let read = convert::read_ask_vote(&request, own).map_err(malformed)?;
         if !self.probation.may_elect(read.last_log_id.as_ref()) {
             return Err(Status::unavailable(ON_PROBATION));
@@ -243,7 +243,7 @@ impl PeerService {
         let request = request.into_inner();
         self.check(request.target.as_ref())?;
         let read = convert::read_take_lead(&request).map_err(malformed)?;
-        let (_, last, _) = self.log.newest();
+        let last = self.log.newest().last;
         if !self.probation.may_elect(last.as_ref()) {
             return Err(Status::unavailable(ON_PROBATION));
         }

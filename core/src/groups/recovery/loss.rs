@@ -72,7 +72,7 @@ impl StartedReplica {
     fn remains(&self) -> Remains {
         // The log of a replica that was just copied is empty.
         let applied = self.database.shard.applied_member().map(|(at, _)| (at.term, at.index));
-        let logged = self.log.newest().1.map(|last| (last.leader_id.term, last.index));
+        let logged = self.log.newest().last.map(|last| (last.leader_id.term, last.index));
         let end = logged.max(applied).unwrap_or_default();
         Remains::of(self.id, end, self.lead.members(), &self.database)
     }

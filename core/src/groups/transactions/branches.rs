@@ -36,11 +36,19 @@ struct BranchTable {
     /// table.
     open: BTreeMap<TxnId, Branch>,
     /// The consistent snapshots that hold commits back, by id. While there is one, no further branch passes its check.
-    holds: BTreeMap<TxnId, (u64, Option<Permit>)>,
+    holds: BTreeMap<TxnId, CommitHold>,
     /// The slots of requests that must not commit any more, each with the end of this refusal.
     fenced: BTreeMap<[u8; 16], u64>,
     /// Scans that have more records, each with its expiry time.
     cursors: BTreeMap<u64, (u64, Records)>,
+}
+
+/// Holds back the commits over several groups while a consistent snapshot is taken.
+struct CommitHold {
+    /// When commits continue even if the hold was not released.
+    expires_us: u64,
+    /// The permit under which the running commits have ended. `None` until they have.
+    drained_permit: Option<Permit>,
 }
 
 struct Branch {
@@ -106,7 +114,7 @@ impl Branches {
     /// Rolls back branches whose coordinator is silent, and forgets everything else whose time is over.
     pub fn expire(&self, now_us: u64) {
         let mut table = self.0.lock();
-        table.holds.retain(|_, (end_us, _)| *end_us > now_us);
+        table.holds.retain(|_, hold| hold.expires_us > now_us);
         table.fenced.retain(|_, end_us| *end_us > now_us);
         let cursors: Vec<_> =
             table.cursors.extract_if(.., |_, (end_us, _)| *end_us <= now_us).collect();
@@ -121,7 +129,7 @@ impl Branches {
     /// Records that the commit of a branch begins. Returns false if it has to wait for a snapshot.
     pub fn try_check(&self, txn: TxnId, now_us: u64) -> Result<bool> {
         let mut table = self.0.lock();
-        let is_held = table.holds.values().any(|(end_us, _)| *end_us > now_us);
+        let is_held = table.holds.values().any(|hold| hold.expires_us > now_us);
         let branch = table.open.get_mut(&txn).ok_or_else(|| gone(txn))?;
         branch.is_checked = !is_held;
         branch.waits_until_us = if is_held { now_us + ASKS_AGAIN_US } else { 0 };
@@ -145,19 +153,20 @@ impl Branches {
         let mut table = self.0.lock();
         let is_free = table.open.values().all(|branch| branch.waits_until_us <= now_us);
         if is_free {
-            table.holds.insert(cut, (now_us + within_us, None));
+            let hold = CommitHold { expires_us: now_us + within_us, drained_permit: None };
+            table.holds.insert(cut, hold);
         }
         is_free
     }
 
     /// Records that all commits have ended for which a snapshot has waited.
     pub fn note_permit(&self, cut: TxnId, permit: Permit) {
-        self.0.lock().holds.entry(cut).and_modify(|(_, noted)| *noted = Some(permit));
+        self.0.lock().holds.entry(cut).and_modify(|hold| hold.drained_permit = Some(permit));
     }
 
     /// Ends a hold. Returns its permit if it has lasted until now.
     pub fn release(&self, cut: TxnId, now_us: u64) -> Option<Permit> {
-        self.0.lock().holds.remove(&cut).filter(|(end_us, _)| *end_us > now_us)?.1
+        self.0.lock().holds.remove(&cut).filter(|hold| hold.expires_us > now_us)?.drained_permit
     }
 
     /// Records that the request on `request_slot` commits a branch. Fails if a client has learned that this request is

@@ -233,7 +233,8 @@ impl Follow for PrefixFeed {
             }
             // If this directory is outdated, group 0 has a newer entry, and the round finds the other groups.
             let last_us = self.last_time(&self.hub.directory(), false)?;
-            (self.until_us, has_looked) = (self.until_us.max(last_us), true);
+            self.until_us = self.until_us.max(last_us);
+            has_looked = true;
         }
         Ok(None)
     }

@@ -24,7 +24,9 @@ pub async fn tell(
     joiners: Joiners,
 ) {
     // A problem is logged when it is seen twice, because it may end at once.
-    let (mut leader, mut new, mut told) = (0, Vec::new(), Vec::new());
+    let mut new = Vec::new();
+    let mut told = Vec::new();
+    let mut leader = 0;
     while contact.ended().is_none() {
         beat::next(EVERY).await;
         let mut status = joiners.status(&node, identity);

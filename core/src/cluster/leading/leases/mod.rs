@@ -140,7 +140,7 @@ impl<C: GroupTypes> Leases<C> {
         let term = matched.leader_id.term;
         let index = matched.index;
         // A leader commits entries of earlier terms only together with one of its own.
-        let (vote, ..) = self.log.newest();
+        let vote = self.log.newest().vote;
         if vote.is_some_and(|vote| vote.leader_id.term != term) {
             return;
         }
