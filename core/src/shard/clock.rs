@@ -1,4 +1,5 @@
-//! Connects a shard with its trusted time (`host/trusted.rs`): stores the doubt, and passes on the clocks of a cluster.
+//! Connects a shard with its trusted time (`host/trusted.rs`). It stores a distrusted clock jump in the restart point,
+//! and passes on the clock readings of a cluster.
 
 use crate::disk::Access;
 use crate::disk::found::found;
@@ -12,8 +13,8 @@ use crate::shard::background::sealer::Sealer;
 use crate::shard::environment::Environment;
 use crate::shard::state::ShardState;
 
-/// The file with the last reading of the steady clock. Only apps have it. It needs no sync, because it is only valid until the
-/// machine is started again.
+/// The file with the last reading of the steady clock. Only apps have it. It needs no sync, because it is only valid
+/// until the machine is started again.
 pub(crate) const CLOCK_FILE: &str = "CLOCK";
 
 impl Environment {
@@ -50,7 +51,7 @@ pub struct ClockGuard<'a> {
     env: &'a Environment,
     /// The published state of the shard. Only the time of its last commit is read here.
     state: &'a ArcSwap<ShardState>,
-    /// Its restart point stores the doubt.
+    /// Its restart point stores a distrusted clock jump.
     sealer: &'a Sealer,
 }
 
@@ -62,15 +63,15 @@ impl Shard {
 }
 
 impl ClockGuard<'_> {
-    /// Compares the clock with the last run, and stores a doubt. Must be called before the first commit.
+    /// Compares the clock with the last run, and stores a distrusted jump. Must be called before the first commit.
     pub(crate) fn check(&self) -> Result<()> {
         let stored = self.sealer.lock().clock;
         self.env.trusted.open(stored, self.state.load().last_time_us, self.env.times.now_us());
         if self.env.read_only { Ok(()) } else { self.store_mark() }
     }
 
-    /// Ends the doubt about the clock of this machine, and lets commit times follow it at once. Does nothing if the clocks
-    /// of a cluster decide.
+    /// Trusts the clock of this machine again, and lets commit times follow it at once. Does nothing if the clocks of
+    /// a cluster decide.
     pub(crate) fn confirm(&self) -> Result<()> {
         if self.env.trusted.has_voters() {
             return Ok(());
@@ -91,8 +92,8 @@ impl ClockGuard<'_> {
         Ok(())
     }
 
-    /// Notes the current wall times of those of the group's `voters` that have answered, including this node if it votes.
-    /// If most of them agree and the own clock differs, commit times follow the majority.
+    /// Records the current wall times of those of the group's `voters` that have responded, including this node if it
+    /// votes. If most of them agree and the local clock differs, commit times follow the majority.
     pub fn note_clocks(&self, times_us: &[i64], voters: usize) {
         let Some(time_us) = self.env.trusted.note_clocks(times_us, voters) else { return };
         let offset_us = time_us.saturating_sub(self.env.host.clock.wall_us());
@@ -100,7 +101,8 @@ impl ClockGuard<'_> {
         self.env.times.set_offset(if is_wrong { offset_us } else { 0 });
     }
 
-    /// The times by which records may be destroyed. `None` on a replica that does not know the clocks of the others yet.
+    /// The times by which records may be destroyed. `None` on a replica that does not know the clocks of the others
+    /// yet.
     pub fn trusted_times(&self) -> Option<TrustedTimes> {
         self.env.trusted.times(self.env.times.now_us())
     }

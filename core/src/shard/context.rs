@@ -1,4 +1,4 @@
-//! What background work may use of its shard.
+//! The restricted access to a shard that background work gets.
 
 use std::sync::Arc;
 

@@ -1,9 +1,9 @@
 //! Resources shared by all collections of a shard: clock and files, the folder, open files, the block cache and the
 //! memory budget.
 //!
-//! The memory budget is divided by purpose: 1/2 for the block cache, 1/4 for memtables, 1/8 for records that are not in
-//! the ledger yet. The rest is reserved for temporary buffers. The cache also uses the memory that memtables do not need
-//! at the moment.
+//! The memory budget is divided by purpose: 1/2 for the block cache, 1/4 for memtables, 1/8 for records that are not
+//! in the ledger yet. The rest is reserved for temporary buffers. The cache also uses the memory that memtables do not
+//! need at the moment.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
@@ -130,7 +130,7 @@ pub struct Environment {
     pub pool: Arc<FilePool>,
     /// Where closed segments move.
     pub archive: Arc<Archive>,
-    /// What the nodes of the cluster can read.
+    /// The feature levels that the nodes of the cluster support.
     pub levels: Arc<Levels>,
     /// Cache of decompressed blocks.
     pub cache: Arc<BlockCache>,
@@ -151,12 +151,12 @@ pub struct Environment {
     pub is_untouched: bool,
     /// When the database was opened, in microseconds since the epoch.
     pub opened_us: i64,
-    /// Whether the last writer has closed its log, but has not synced all ledgers. They are complete then, unless a power
-    /// loss has followed.
+    /// Whether the last writer has closed its log, but has not synced all ledgers. They are complete then, unless a
+    /// power loss has followed.
     pub has_unsynced_ledgers: bool,
     /// The collections whose tables and indexes are rebuilt from their ledgers while the database is opened.
     pub repair: Option<RepairScope>,
-    /// What the shard shares with others; `None` if it shares nothing.
+    /// The cache, memory and file handles that the shard shares with other shards; `None` if it shares nothing.
     pub resources: Option<Arc<Resources>>,
     /// Memory of applied records that are not in the ledger yet.
     pub pending: Usage,
@@ -170,7 +170,8 @@ pub struct Environment {
     pub seals_each_write: bool,
     /// Whether the files of the database are in memory.
     pub is_in_memory: bool,
-    /// Requested while the worker threads are being stopped. Long work then ends early, and is left to the next opening.
+    /// Requested while the worker threads are being stopped. Long work then ends early, and is left to the next
+    /// opening.
     pub stopping: CancelFlag,
     /// Metrics of background work, and of the time callers had to wait for it.
     pub efforts: Efforts,
@@ -275,12 +276,13 @@ impl Environment {
         env
     }
 
-    /// Notes that a state of the shard was published, for work on optional files that waits for a new descriptor.
+    /// Records that a state of the shard was published, for work on optional files that waits for a new descriptor.
     pub(in crate::shard) fn note_published(&self) {
         derived::queues(self).for_each(PacedQueue::note_published);
     }
 
-    /// Ends the rests of the work on optional files that are over. Returns when to call this again, in monotonic microseconds.
+    /// Resumes the work on optional files whose pause is over. Returns when to call this again, in monotonic
+    /// microseconds.
     pub fn end_rests(&self) -> Option<u64> {
         derived::queues(self).filter_map(PacedQueue::end_rest).min()
     }
@@ -305,7 +307,8 @@ impl Environment {
         }
     }
 
-    /// Disables all writes after a failure that leaves the state on disk unknown. Keeps the error of the first failure.
+    /// Disables all writes after a failure that leaves the state on disk unknown. Keeps the error of the first
+    /// failure.
     pub fn poison(&self, error: &Error) {
         {
             let mut poison = self.poison.lock();
@@ -375,7 +378,7 @@ pub struct Signal {
     state: Mutex<SignalState>,
     /// Wakes all waiting threads after the counter has grown.
     changed: Condvar,
-    /// Also notified.
+    /// Each notification is forwarded to this counter.
     whole: Option<Arc<Signal>>,
 }
 
@@ -389,7 +392,7 @@ struct SignalState {
 }
 
 impl Signal {
-    /// Creates a signal that also notifies `whole`.
+    /// Creates a signal that also notifies `parent`.
     pub fn part_of(whole: Arc<Signal>) -> Self {
         Signal { whole: Some(whole), ..Signal::default() }
     }

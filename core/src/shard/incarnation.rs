@@ -23,7 +23,7 @@ use crate::shard::placement::directory::retire_groups;
 use crate::shard::state::{ShardState, View};
 use crate::sorting::ColdSort;
 
-/// Maximum number of collections whose new incarnation is logged by one entry.
+/// Maximum number of collections whose new generation is logged by one entry.
 pub(in crate::shard) const COLLECTIONS_OF_ENTRY_MAX: usize = 1_000;
 
 /// Why a log continues under a new origin.
@@ -67,7 +67,7 @@ pub enum Beginning {
     },
     /// As a new collection.
     Created {
-        /// The incarnation of the dropped collection with this name, if the database knows one.
+        /// The generation of the dropped collection with this name, if the database knows one.
         earlier: Option<u64>,
     },
 }
@@ -110,14 +110,14 @@ impl Cut {
     }
 }
 
-/// Returns an incarnation for a recovery that is higher than the `known` ones, and than all that the lost replicas can have used. These
-/// have added one per dropped collection, while the clock in milliseconds grows much faster.
+/// Returns a generation for a recovery that is higher than the `known` ones, and than all that the lost replicas can
+/// have used. These have added one per dropped collection, while the clock in milliseconds grows much faster.
 pub fn incarnation_after(known: impl IntoIterator<Item = u64>, now_us: i64) -> u64 {
     let newest = known.into_iter().max().unwrap_or(1);
     u64::try_from(now_us / 1000).unwrap_or(0).max(newest.saturating_add(1))
 }
 
-/// Starts the new incarnation of all logs in a restored database, if this is still to be done. If a crash
+/// Starts the new generation of all logs in a restored database, if this is still to be done. If a crash
 /// interrupts it, the next opening completes it.
 pub fn begin_incarnation(shard: &Shard) -> Result<()> {
     let copied = shard.sealer.lock().copied;
@@ -149,9 +149,9 @@ fn record_all_incarnations(shard: &Shard, incarnation: u64) -> Result<()> {
     for views in due.chunks(COLLECTIONS_OF_ENTRY_MAX) {
         record_incarnations(&act, views, incarnation, Cause::Restore, &lost)?;
     }
-    // Only now, because the first new leaf of a log has to be its incarnation.
+    // This comes second, because the first new leaf of a log has to be the one that begins its generation.
     retire_groups(&act)?;
-    // The live collections of other groups were recorded with their new incarnation.
+    // The live collections of other groups were recorded with their new generation.
     let gathered = described.iter().filter_map(|other| state.collections.get(&other.id));
     for view in gathered.filter(|view| view.descriptor.tombstone.is_some()) {
         act.record(&view.descriptor, None)?;
@@ -233,8 +233,8 @@ pub(in crate::shard) fn record_incarnations(
     act.shard.commit(Work::Write(batch.finish())).map(drop)
 }
 
-/// Adds an erasure of records whose erasures are in blocks that were not restored, or that a recovered replica lacks. After
-/// a restore, the new log would otherwise not explain why their documents are missing.
+/// Adds an erasure of records whose erasures are in blocks that were not restored, or that a recovered replica lacks.
+/// After a restore, the new log would otherwise not explain why their documents are missing.
 fn add_lost_erasure(
     env: &Environment,
     batch: &mut BatchBuilder,

@@ -2,9 +2,9 @@
 //! tables as the primary map, with the sequence number as rank. Its memtable is filled, frozen and flushed together
 //! with the primary one, so one watermark applies to both.
 //!
-//! Records older than the index are added by [`crate::shard::background::builder`], which writes them directly to tables.
-//! `built_seq` is its progress. The index is complete when `built_seq` reaches `since_seq`, because newer records went
-//! to the memtable when they were applied.
+//! Records older than the index are added by [`crate::shard::background::builder`], which writes them directly to
+//! tables. `built_seq` is its progress. The index is complete when `built_seq` reaches `since_seq`, because newer
+//! records went to the memtable when they were applied.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -24,8 +24,8 @@ use crate::shard::open_collection::OpenCollection;
 use crate::table::manifest::IndexTables;
 use crate::table::{Manifest, MemTable, TableFiles, TableSet};
 
-/// Key of a marker entry. It exists if some record has an array in an indexed field. Queries then use only one bound of
-/// a range, and do not use the order of the index as the order of records. No encoded value begins with this byte.
+/// Key of a marker entry. It exists if some record has an array in an indexed field. Queries then use only one bound
+/// of a range, and do not use the order of the index as the order of records. No encoded value begins with this byte.
 pub(super) const ARRAY_MARK: &[u8] = &[0xff];
 
 /// One index of one collection.
@@ -60,7 +60,8 @@ pub struct Index {
     pub building: Mutex<()>,
     /// Its map, if it is provable. New records must fit into it.
     pub map: ArcSwapOption<Definition>,
-    /// Whether it also takes a document whose values exceed its limits, because no row may stop a follower.
+    /// Whether it also accepts a document whose values exceed its limits, because no source row may stop change data
+    /// capture.
     pub accepts_all: AtomicBool,
     /// Whether the array marker was found.
     arrays_seen: AtomicBool,
@@ -114,7 +115,7 @@ impl Index {
         self.damaged.load(Ordering::Acquire)
     }
 
-    /// Whether the tables may lack values that earlier versions did not reach.
+    /// Whether the tables may lack values that earlier versions did not index.
     pub fn is_outdated(&self) -> bool {
         self.outdated.load(Ordering::Acquire)
     }
@@ -136,7 +137,7 @@ impl Index {
     }
 
     /// Returns the index keys of a document. There are none if the index is sparse and the document has none of its
-    /// fields. With `accepts_all`, a document that does not fit gets [`OVERFLOW_KEY`].
+    /// fields. With `allows_overflow`, a document that does not fit gets [`OVERFLOW_KEY`].
     fn keys(&self, object: &Object, actor: Option<&str>, accepts_all: bool) -> Result<IndexKeys> {
         let mut keys = match self.fields.keys_by(object, actor) {
             Err(_) if accepts_all && !self.unique => IndexKeys {
@@ -199,7 +200,7 @@ impl Index {
     }
 
     /// Returns the sequence number of another record whose newest revision has the values `key`, if the index contains
-    /// one below `end_seq`. `own_key` is the key of the record that is being written.
+    /// one below `end_seq`. `record_key` is the key of the record that is being written.
     pub fn conflict(
         &self,
         collection: &OpenCollection,
@@ -214,8 +215,8 @@ impl Index {
         }
         let tables = self.tables.load();
         let Some(hit) = tables.newest(key, end_seq)? else { return Ok(None) };
-        // Of several records with the same values, only the newest can have a document. The exception are values in the
-        // objects of arrays and behind names with dots, which earlier versions did not check.
+        // Of several records with the same values, only the newest can have a document. The exception are values in
+        // the objects of arrays and behind names with dots, which earlier versions did not check.
         let needs_older = revisions || (self.fields.is_nested() && collection.is_erased(hit.seq));
         if !needs_older {
             return Ok((!collection.is_erased(hit.seq)).then_some(hit.seq));
@@ -253,7 +254,8 @@ impl Index {
     }
 }
 
-/// Returns the keys of a document that `actor` wrote, in each of `indexes`. If an index rejects the document, the error names the index.
+/// Returns the keys of a document that `actor` wrote, in each of `indexes`. If an index rejects the document, the
+/// error names the index.
 pub fn record_keys(
     indexes: &[Arc<Index>],
     document: &Document,
@@ -274,7 +276,8 @@ pub fn record_keys(
 }
 
 /// Refuses a document whose values a unique index cannot compare with those of other records. `keys` are its keys in
-/// `indexes`. Only new records are checked, so applying a log entry or rebuilding an index never fails for this reason.
+/// `indexes`. Only new records are checked, so applying a log entry or rebuilding an index never fails for this
+/// reason.
 #[inline]
 pub fn check_comparable(
     indexes: &[Arc<Index>],
@@ -290,7 +293,8 @@ pub fn check_comparable(
     Ok(())
 }
 
-/// Refuses a document that the map of a provable index cannot contain. Like [`check_comparable`], this is only for new records.
+/// Refuses a document that the map of a provable index cannot contain. Like [`check_comparable`], this is only for new
+/// records.
 #[inline]
 pub fn check_provable(
     indexes: &[Arc<Index>],
@@ -308,8 +312,8 @@ pub fn check_provable(
 /// Adds the record at `seq` to the memtables of its indexes while the database is opened or repaired. Each index has a
 /// first sequence number, and older records are skipped.
 ///
-/// If a unique index rejects the record, the record is left out without an error. Either the write was rejected as well, or a
-/// later log entry removes the index, or the index builder finds the record and reports it.
+/// If a unique index rejects the record, the record is left out without an error. Either the write was rejected as
+/// well, or a later log entry removes the index, or the index builder finds the record and reports it.
 pub fn enter_recovered(
     indexes: &[(Arc<Index>, Arc<MemTable>, u64)],
     seq: u64,

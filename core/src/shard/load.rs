@@ -1,6 +1,6 @@
-//! Loading a collection from disk, and flushing its tables at close. The restart point names the durable end of the
-//! ledger. The manifest names the tables, and the sequence number up to which they contain records. The memtables are
-//! rebuilt from the leaves after this number.
+//! Loads a collection from disk. The restart point names the durable end of the ledger. The manifest names the tables,
+//! and the sequence number up to which they contain records. The memtables are rebuilt from the leaves after this
+//! number.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -34,8 +34,9 @@ use crate::table::{Manifest, MemTable, TableFiles, TableSet};
 pub(super) const REBUILT_AT_ONCE: usize = 4096;
 
 impl Opening {
-    /// Returns the end of a ledger whose durable end is `durable`. If the last writer has closed its log without syncing
-    /// the ledger, this includes the blocks after `durable` that are complete. Otherwise the log restores them.
+    /// Returns the end of a ledger whose durable end is `durable`. If the last writer has closed its log without
+    /// syncing the ledger, this includes the blocks after `durable` that are complete. Otherwise the log restores
+    /// them.
     pub(super) fn end_of_ledger(
         &self,
         env: &Environment,
@@ -52,9 +53,9 @@ impl Opening {
         Ok(extended.map_or(durable, |_| collection.ledger.position()))
     }
 
-    /// Loads a collection. If one of its files is damaged, a writer first corrects or rebuilds this file. If that is not
-    /// possible, the collection is loaded as far as it can be read, and it accepts no writes. All others are unaffected.
-    /// The system collection lists the others, so its damage is returned as an error.
+    /// Loads a collection. If one of its files is damaged, a writer first corrects or rebuilds this file. If that is
+    /// not possible, the collection is loaded as far as it can be read, and it accepts no writes. All others are
+    /// unaffected. The system collection lists the others, so its damage is returned as an error.
     pub(super) fn load(
         &self,
         shard: &Shard,
@@ -76,6 +77,7 @@ impl Opening {
                 rebuilt => rebuilt?,
             }
         }
+        // Repair each damaged file once, and load again.
         let mut corrected = BTreeSet::new();
         let error = loop {
             let error = match self.load_files(shard, collection, descriptor, false) {
@@ -94,6 +96,7 @@ impl Opening {
         if collection.id == shard.env.database_id || is_behind_tables(&shard.env, collection) {
             return Err(error);
         }
+        // The repair has failed, so load the records that are still readable.
         match self.load_files(shard, collection, descriptor, true) {
             Err(error) if error.code() == Code::Corrupt => {
                 collection
@@ -126,8 +129,8 @@ impl Opening {
     }
 
     /// Cuts the ledger at its durable end, opens the tables and rebuilds the memtables. In a read-only database, the
-    /// ledger is not cut but read to its current end. Fails with `corrupt` if anything is damaged, unless `is_tolerant`
-    /// is set and the damage affects only some records.
+    /// ledger is not cut but read to its current end. Fails with `corrupt` if anything is damaged, unless
+    /// `skips_damage` is set and the damage affects only some records.
     fn load_files(
         &self,
         shard: &Shard,
@@ -200,8 +203,8 @@ impl Opening {
         Ok(())
     }
 
-    /// Rebuilds the tables of a collection with an outdated index. Returns the manifest to use. The new one replaces the
-    /// old one at the end, so a crash leaves the old tables.
+    /// Rebuilds the tables of a collection with an outdated index. Returns the manifest to use. The new one replaces
+    /// the old one at the end, so a crash leaves the old tables.
     fn renew_indexes(
         &self,
         shard: &Shard,
@@ -286,8 +289,8 @@ pub(super) fn move_to(memtable: &MemTable, entries: &mut Vec<(Bytes, u64, u64)>)
     entries.clear();
 }
 
-/// Whether an index can lack words, or values at a nested path, because an earlier version has indexed some of its records.
-/// In a sparse index such records may have no entries, so the index may have no tables.
+/// Whether an index can lack words, or values at a nested path, because an earlier version has indexed some of its
+/// records. In a sparse index such records may have no entries, so the index may have no tables.
 fn is_outdated(index: &IndexDescriptor, manifest: &Manifest) -> bool {
     let has_changed =
         |field: &String| field.contains(['.', '\\']) || WordFields::is_meant_by(field);
@@ -370,7 +373,7 @@ fn load_indexes(
 }
 
 /// Fills the memtables with the records that the ledger contains from `watermark_seq` on. Returns the number of
-/// records. If `is_tolerant` is set, leaves out what is damaged: the entries of a damaged document in the indexes,
+/// records. If `skips_damage` is set, leaves out what is damaged: the entries of a damaged document in the indexes,
 /// which are marked as damaged, and damaged keys.
 fn rebuild_memtables(
     collection: &OpenCollection,

@@ -42,7 +42,7 @@
 //! 5. a collection's `progress`
 //! 6. `sealing`, `pending` and `table_work`
 //!
-//! The turns of a collection's columns and maps are taken after its `removal_turn`, and before its `removals`.
+//! The build locks of a collection's columns and maps are taken after its `removal_lock`, and before its `removals`.
 //!
 //! The sealer's lock on the restart point is taken before the commit state, never after it. While a thread holds
 //! the commit state, it may release key locks, take free ones, and take those of calls that a former leader has
@@ -124,7 +124,7 @@ pub struct Shard {
     pub signing: signing::Signing,
     /// The open transactions.
     pub(crate) sessions: Sessions,
-    /// Named requests in progress.
+    /// Lets one idempotent request at a time run on each request slot.
     requests: commit::requests::Turns,
     /// Schedules the expiry of records and the purges of dropped collections.
     pub(crate) purges: Purges,
@@ -246,7 +246,7 @@ impl Shard {
         &self.committer.epoch
     }
 
-    /// Returns the steps of two-phase commit.
+    /// Returns this shard as a participant of two-phase commit.
     pub fn participant(&self) -> Participant<'_> {
         Participant { shard: self }
     }
@@ -257,7 +257,7 @@ impl Shard {
         Readers { shard: self }
     }
 
-    /// Returns what background work needs that adds no entries.
+    /// Returns the restricted access for background work that adds no entries.
     pub(crate) fn context(&self) -> Context<'_> {
         Context { env: &self.env, state: &self.state, committer: &self.committer }
     }
@@ -308,8 +308,8 @@ impl Shard {
         self.sealer.lock().clone()
     }
 
-    /// Health check: commits an empty work item and syncs the log, without adding an entry. It fails whenever this node
-    /// cannot write. The sync also reports data that the disk has lost since the last one.
+    /// Health check: commits an empty work item and syncs the log, without adding an entry. It fails whenever this
+    /// node cannot write. The sync also reports data that the disk has lost since the last one.
     pub fn probe_write(&self) -> Result<()> {
         self.env.check_healthy()?;
         if self.leads() {
@@ -356,8 +356,8 @@ impl Shard {
         self.rotate_group(&mut commit_state, &[id])
     }
 
-    /// Ends the log, and waits for administrative operations, which also change other files. After that, calls that are still
-    /// running change nothing. Must be called before another process can open the folder.
+    /// Ends the log, and waits for administrative operations, which also change other files. After that, calls that
+    /// are still running change nothing. Must be called before another process can open the folder.
     pub fn end_writes(&self) {
         drop(self.committer.lock_state().take_log());
         drop((commit::acts::wait_for(&self.admin), commit::acts::wait_for(&self.access_admin)));

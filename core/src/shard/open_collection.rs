@@ -136,7 +136,7 @@ pub struct OpenCollection {
     pub indexes: ArcSwap<Vec<Arc<Index>>>,
     /// The column files, and the fields that queries use.
     pub columns: Columns,
-    /// The runs and statements that prove answers.
+    /// The sorted Merkle trees for completeness proofs.
     pub maps: Maps,
     /// The compiled schema that new records are checked against.
     pub schema: ArcSwapOption<CompiledSchema>,
@@ -169,12 +169,12 @@ pub struct OpenCollection {
     pub memtable_since_us: AtomicU64,
     /// Whether the collection was dropped. Readers check this and stop.
     pub dropped: AtomicBool,
-    /// Whether the reason is that the collection has moved to another group.
+    /// Whether `dropped` is set because the collection has moved to another group.
     pub(super) moved: AtomicBool,
     /// Whether the tables were purged. Changed only under the lock of `table_work`.
     pub purged: AtomicBool,
-    /// Why some keys are unknown. The collection then accepts no writes, and only answers for which all known keys are
-    /// enough.
+    /// The damage that has made some keys unknown. The collection then accepts no writes, and serves only reads for
+    /// which the known keys are enough.
     pub lost_keys: OnceLock<Error>,
     /// Whether the tiles were rebuilt since the last signature. If they still do not match a signed checkpoint, the
     /// ledger has been changed.
@@ -185,14 +185,15 @@ pub struct OpenCollection {
     pub folder_made: AtomicBool,
     /// The last signed checkpoint, if one was made or read since the database was opened.
     pub note: ArcSwapOption<SignedNote>,
-    /// Whether a power loss can remove or damage the file of the last signed checkpoint. The next restart point syncs it.
+    /// Whether a power loss can remove or damage the file of the last signed checkpoint. The next restart point syncs
+    /// it.
     pub has_unsynced_note: AtomicBool,
     /// The last checkpoint that witnesses have cosigned.
     pub cosigned: Cosigned,
-    /// When a block was last sealed for a proof, in monotonic microseconds. The lock is held while a proof waits for its
-    /// checkpoint, so that several proofs share one.
+    /// When a block was last sealed for a proof, in monotonic microseconds. The lock is held while a proof waits for
+    /// its checkpoint, so that several proofs share one.
     pub proof_turn: Mutex<u64>,
-    /// How the log with this incarnation began, once a receipt has needed it.
+    /// How the log with this generation began, once a receipt has needed it.
     pub beginning: Mutex<Option<(u64, Beginning)>>,
     /// Whether the folder of the indexes is known to exist.
     pub index_folder_made: AtomicBool,
@@ -265,9 +266,9 @@ impl OpenCollection {
         }
     }
 
-    /// Fails with `corrupt` if keys are unknown, or if the end of the ledger is damaged, so that no block can be added.
-    /// Call this before a leaf of the collection is logged. Otherwise the sealer would fail, and that disables the
-    /// writes of all collections.
+    /// Fails with `corrupt` if keys are unknown, or if the end of the ledger is damaged, so that no block can be
+    /// added. Call this before a leaf of the collection is logged. Otherwise the sealer would fail, and that disables
+    /// the writes of all collections.
     pub fn check_end(&self) -> Result<()> {
         self.check_keys()?;
         if !self.has_sound_end.load(Ordering::Relaxed) {
@@ -292,7 +293,7 @@ impl OpenCollection {
         self.moved.load(Ordering::Acquire)
     }
 
-    /// Notes that damage hides some keys.
+    /// Records that damage hides some keys.
     pub fn lose_keys(&self, error: Error) {
         let remark = "some keys of this collection are unknown, so it accepts no writes; see \
                       \"Damaged files\" in docs/operate/troubleshooting.md";
@@ -323,7 +324,8 @@ impl OpenCollection {
                     format!("{work} needs {needed} bytes, and {free} are free; free some space");
                 Err(Error::new(Code::StorageFull, detail))
             }
-            // Some file systems always report 0, or nothing. If the disk is really full, the work fails at its first write.
+            // Some file systems always report 0, or nothing. If the disk is really full, the work fails at its first
+            // write.
             _ => Ok(()),
         }
     }
@@ -421,7 +423,7 @@ impl OpenCollection {
         of_indexes.fold(self.tables.load().level(0).len(), usize::max)
     }
 
-    /// Updates `unmerged_tables` after a change of the tables or of `flushing`.
+    /// Updates `unmerged_tables` after a change of the tables or of `flush_queue`.
     pub fn count_unmerged(&self, flushing: &Flushing) {
         let count = self.level0_tables() + flushing.units.len();
         self.unmerged_tables.store(count, Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! Data that is needed only while the database is opened.
+//! The state that a shard needs only during recovery, while the database is opened.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::shard::background::restart::RestartPoint;
 use crate::shard::repair::rebuild::RepairedCollection;
 use crate::shard::signing::signed::Signed;
 
-/// State of an opening.
+/// The progress of recovery, and the parts of the restart point that no collection has taken yet.
 pub(crate) struct Opening {
     /// Whether the log is still being replayed.
     is_running: AtomicBool,
@@ -51,13 +51,13 @@ impl Opening {
         self.is_running.store(false, Ordering::Release);
     }
 
-    /// Whether files, such as signed checkpoints, can be newer than the state. A replica that was killed does not know up
-    /// to which entry its log is committed, until a leader answers.
+    /// Whether files, such as signed checkpoints, can be newer than the state. A replica that was killed does not know
+    /// up to which entry its log is committed, until a leader responds.
     pub fn lacks_entries(&self) -> bool {
         self.lacks_entries.load(Ordering::Acquire) && !bug!("verify_before_replay")
     }
 
-    /// Notes that the state contains all entries that this replica had applied before it was opened.
+    /// Records that the state contains all entries that this replica had applied before it was opened.
     pub fn note_current(&self) {
         self.lacks_entries.store(false, Ordering::Release);
     }
@@ -84,7 +84,7 @@ impl Opening {
         self.ledgers.lock().keys().next().copied()
     }
 
-    /// Notes a repaired collection.
+    /// Records a repaired collection.
     pub fn note_repaired(&self, repaired: RepairedCollection) {
         self.repaired.lock().push(repaired);
     }

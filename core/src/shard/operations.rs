@@ -56,8 +56,8 @@ pub const COUNTERS: usize = COUNTED + 4;
 /// with the blocks that existed when it began, so that it also ends if the collection grows faster than it is read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Pass {
-    /// Since when the collection has not been verified completely, in milliseconds since the epoch: the beginning of the
-    /// last complete pass. 0 if this is unknown.
+    /// Since when the collection has not been verified completely, in milliseconds since the epoch: the beginning of
+    /// the last complete pass. 0 if this is unknown.
     pub since_ms: u64,
     /// When the current pass began.
     pub begun_ms: u64,
@@ -76,8 +76,8 @@ pub struct Operations {
     /// The progress of the regular verification. It is stored with the counters, because a restart must not begin the
     /// verification again.
     pub pass: Mutex<Pass>,
-    /// Reads of single keys since the database was opened. `counters` has the earlier ones. The first read creates this
-    /// counter, because a large database has thousands of collections that are not read.
+    /// Reads of single keys since the database was opened. `counters` has the earlier ones. The first read creates
+    /// this counter, because a large database has thousands of collections that are not read.
     gets: OnceLock<Box<StripedCounter>>,
 }
 
@@ -133,7 +133,7 @@ pub struct Efforts {
 }
 
 impl Effort {
-    /// Counts work that began at `begun_us` and ends now.
+    /// Counts work that began at `started_us` and ends now.
     pub fn end(&self, begun_us: u64, clock: &dyn Clock) {
         self.count.fetch_add(1, Ordering::Relaxed);
         let elapsed_us = clock.monotonic_us().saturating_sub(begun_us);

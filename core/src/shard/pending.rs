@@ -12,8 +12,8 @@ use crate::ledger::{PendingLeaf, Slot as LedgerSlot, StoredLeaf};
 use crate::proof::{self, COMMITMENT_SHA256, Hash};
 use crate::shard::commit::entry::Part;
 
-/// Estimated memory of a pending record in addition to its encoded bytes. A record that came alone needs more, one of a
-/// large batch less.
+/// Estimated memory of a pending record in addition to its encoded bytes. A record that came alone needs more, one of
+/// a large batch less.
 const SLOT_OVERHEAD_BYTES: u64 = 128;
 
 /// The records that one log entry added to one collection.
@@ -150,7 +150,7 @@ impl Pending {
     }
 }
 
-/// The place of the first part that begins at `seq` or later.
+/// Returns the index of the first part that begins at `seq` or later.
 fn place_of(parts: &Parts, seq: u64) -> usize {
     parts.partition_point(|(first_seq, _)| *first_seq < seq)
 }

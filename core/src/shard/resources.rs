@@ -2,8 +2,8 @@
 //! that wakes their workers. A shard that shares nothing has no [`Resources`].
 //!
 //! Shards share the budget of memtables, and that of records that are not in a ledger yet. While a budget is exceeded,
-//! the shards that use most of it make room, and their writers wait. A small part of the budget is reserved for each
-//! shard. So a shard that cannot make room, for example after a failure, does not stop the others.
+//! the shards that use most of it free memory, and their writers wait. A small part of the budget is reserved for each
+//! shard. So a shard that cannot free memory, for example after a failure, does not stop the others.
 
 use std::sync::Arc;
 
@@ -28,9 +28,9 @@ pub struct Resources {
     pending: Arc<Total>,
     /// Notified when one of the shards has work for its workers.
     pub(crate) work: Arc<Signal>,
-    /// How often the memory was found to be full. The workers of all shards then look whether they can make room.
+    /// How often the memory was found to be full. The workers of all shards then try to free memory.
     shortages: AtomicU64,
-    /// Whether the memtables exceeded their budget at the last look.
+    /// Whether the memtables exceeded their budget at the last check.
     is_short: AtomicBool,
 }
 
@@ -63,14 +63,14 @@ impl Resources {
         self.shortages.load(Ordering::Acquire)
     }
 
-    /// Makes the workers of all shards look whether they can make room.
+    /// Wakes the workers of all shards, so that they try to free memory.
     pub(super) fn note_shortage(&self) {
         self.shortages.fetch_add(1, Ordering::AcqRel);
         self.work.notify();
     }
 
-    /// Notes whether the memtables of all shards exceed their budget. The first time counts as a shortage, so that the shard
-    /// with the largest memtables makes room even if nothing is written there.
+    /// Records whether the memtables of all shards exceed their budget. The first time counts as a shortage, so that
+    /// the shard with the largest memtables frees memory even if nothing is written there.
     pub(super) fn note_level(&self, is_short: bool) {
         if self.is_short.swap(is_short, Ordering::AcqRel) != is_short && is_short {
             self.note_shortage();
@@ -130,14 +130,14 @@ impl Usage {
         }
     }
 
-    /// Whether writers of this shard have to wait because all shards together use more than `bytes_max`. A shard that only
-    /// uses its reserve does not wait.
+    /// Whether writers of this shard have to wait because all shards together use more than `bytes_max`. A shard that
+    /// only uses its reserve does not wait.
     pub fn is_over(&self, bytes_max: u64) -> bool {
         self.total_bytes() > bytes_max && self.own_bytes() > self.share(bytes_max) / RESERVED_PART
     }
 
-    /// Whether this shard uses so much that it has to make room. If all shards together use more than `bytes_max`, this is
-    /// true for at least one of them.
+    /// Whether this shard uses so much that it has to free memory. If all shards together use more than `bytes_max`,
+    /// this is true for at least one of them.
     pub fn is_large(&self, bytes_max: u64) -> bool {
         self.total_bytes() > bytes_max && self.own_bytes() >= self.share(bytes_max)
     }

@@ -1,9 +1,9 @@
 //! The published state of a shard: one immutable value per applied group of entries. A reader takes a snapshot by
 //! cloning one reference. Later writes do not change it.
 //!
-//! The view of a collection contains only the end of its records, and no set of tables. All data is append-only, so any
-//! later set of tables contains everything that an older snapshot may see. Readers skip sequence numbers at or after
-//! the end of their view.
+//! The view of a collection contains only the end of its records, and no set of tables. All data is append-only, so
+//! any later set of tables contains everything that an older snapshot may see. Readers skip sequence numbers at or
+//! after the end of their view.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -34,12 +34,12 @@ pub struct View {
     pub signed: Option<Signed>,
     /// Number of leaves. Records at or after this sequence number do not belong to the view.
     pub end_seq: u64,
-    /// Whether the view shows an earlier moment than the rest of the state. The following numbers do not apply then, and
-    /// the values of a unique index may not be unique.
+    /// Whether the view shows an earlier moment than the rest of the state. The following numbers do not apply then,
+    /// and the values of a unique index may not be unique.
     pub is_past: bool,
     /// Whether queries find all revisions of a key, and not only the newest one.
     pub shows_all_revisions: bool,
-    /// Notes what the query on this view cannot compare, if its caller wants to know.
+    /// Tracks the values that the query on this view cannot compare, if its caller wants warnings.
     pub doubts: Option<Arc<crate::shard::read::find::Doubts>>,
     /// Number of keys.
     pub keys: u64,
@@ -60,7 +60,7 @@ impl View {
         self
     }
 
-    /// Returns a view whose queries find all revisions if `is_wanted` is true.
+    /// Returns a view whose queries find all revisions if `is_enabled` is true.
     pub fn with_all_revisions(mut self, is_wanted: bool) -> Self {
         self.shows_all_revisions = is_wanted && self.descriptor.settings.revisions;
         self
@@ -122,8 +122,8 @@ impl ShardState {
         view.ok_or_else(|| self.missing(name))
     }
 
-    /// Returns the view of the collection of `collection`, whose name is `name`. Fails if it is not live. It also fails if the
-    /// collection has moved away and come back, because `collection` then lacks its newest records.
+    /// Returns the view of the collection of `collection`, whose name is `name`. Fails if it is not live. It also
+    /// fails if the collection has moved away and come back, because `collection` then lacks its newest records.
     #[inline]
     pub fn view_of(&self, collection: &OpenCollection, name: &str) -> Result<&View> {
         let view =
@@ -133,8 +133,8 @@ impl ShardState {
         )
     }
 
-    /// Returns the error for a name without a live collection: `not_leader` if another group may have one, so that the request
-    /// is sent there, and `collection_not_found` otherwise.
+    /// Returns the error for a name without a live collection: `not_leader` if another group may have one, so that the
+    /// request is sent there, and `collection_not_found` otherwise.
     pub fn missing(&self, name: &str) -> Error {
         let has_all = !self.is_part && self.light.is_none();
         match !has_all || self.directory.as_ref().is_some_and(|it| it.is_elsewhere(name)) {
@@ -152,8 +152,8 @@ impl ShardState {
         }
     }
 
-    /// Returns the last index up to which all records are in the ledgers. Only the sealer may rely on it, because only the
-    /// sealer moves records to the ledgers.
+    /// Returns the last index up to which all records are in the ledgers. Only the sealer may rely on it, because only
+    /// the sealer moves records to the ledgers.
     pub(super) fn covered(&self) -> u64 {
         let first_pending = self
             .collections
@@ -184,8 +184,8 @@ impl ShardState {
         self.collections.values().find(|view| file.starts_with(&view.collection.dir))
     }
 
-    /// Whether `file` belongs to a collection that was purged or has moved away. Such a file can be deleted while it is
-    /// read, so an error about it is not damage. `dir` is the folder of this shard.
+    /// Whether `file` belongs to a collection that was purged or has moved away. Such a file can be deleted while it
+    /// is read, so an error about it is not damage. `dir` is the folder of this shard.
     pub fn is_discarded(&self, dir: &Path, file: &Path) -> bool {
         match self.owner_of(file) {
             Some(view) => view.descriptor.status.is_emptied(),

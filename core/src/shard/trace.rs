@@ -1,4 +1,5 @@
-//! Counts what a shard has destroyed by itself since it was opened, for the log and the metrics of a server.
+//! Counts the records and collections that retention rules have deleted since the shard was opened, for the log and
+//! the metrics of a server.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ pub struct Destroyed {
     pub collections: u64,
 }
 
-/// The totals, and by name of the collection what nobody has fetched yet.
+/// The deletions that retention rules have caused in a shard.
 #[derive(Debug, Default)]
 pub struct Trace(Mutex<(Destroyed, BTreeMap<String, Destroyed>)>);
 

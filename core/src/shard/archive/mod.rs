@@ -1,8 +1,9 @@
-//! Decides when segments move to the archive and back. `ledger/archive` moves them. Like a compaction, this changes the files
-//! of one replica and not the state of the database, so it needs no log entry.
+//! Decides when segments move to the archive and back. `ledger/archive` moves them. Like a compaction, this changes
+//! the files of one replica and not the state of the database, so it needs no log entry.
 //!
-//! A segment moves only if nothing needs it to open the database or to write: its keys are in tables, a restart point is after it,
-//! and its erasure leaves are complete. The leader creates the objects. Each other replica compares them with its own blocks.
+//! A segment moves only if nothing needs it to open the database or to write: its keys are in tables, a restart point
+//! is after it, and its erasure leaves are complete. The leader creates the objects. Each other replica compares them
+//! with its own blocks.
 
 mod removal;
 mod room;
@@ -34,9 +35,9 @@ const LEADER_WITHIN_US: u64 = 120_000_000;
 pub struct Archiver {
     /// Wakes the thread when the workers stop.
     pub(crate) wake: Signal,
-    /// The space that writers must leave.
+    /// The free disk space that writers must leave, so that segments can still move.
     pub(in crate::shard) room: Room,
-    /// The time of the next round, in monotonic microseconds, and the notifications that the last one has seen.
+    /// When the next round is due.
     timer: Mutex<(u64, u64)>,
     /// Locked during a round.
     turn: Mutex<()>,
@@ -48,11 +49,12 @@ pub struct Archiver {
     waiting_us: Mutex<BTreeMap<CollectionId, u64>>,
     /// The purged collections whose objects are known to have no documents.
     purged: Mutex<BTreeSet<CollectionId>>,
-    /// The collections whose stubs name the place of the settings, as far as this has their objects.
+    /// The collections whose stubs have been updated to name the configured object store, where it has their objects.
     readdressed: Mutex<BTreeSet<CollectionId>>,
     /// The removals that wait for the leader.
     awaited: Mutex<BTreeMap<CollectionId, Awaited>>,
-    /// When a follower next looks whether the leader has encrypted the objects of each collection, in monotonic microseconds.
+    /// When a follower next checks whether the leader has encrypted the objects of each collection, in monotonic
+    /// microseconds.
     key_looks_us: Mutex<BTreeMap<CollectionId, u64>>,
 }
 
@@ -98,13 +100,13 @@ impl Archiver {
         self.turn.lock()
     }
 
-    /// Moves at most one segment of each collection, and completes purges and encryptions. The error of one collection does not stop the others.
-    /// `cancel` ends the round with an error.
+    /// Moves at most one segment of each collection, and completes purges and encryptions. The error of one collection
+    /// does not stop the others. `cancel` ends the round with an error.
     pub fn run_round(&self, shard: &Shard, cancel: &dyn Cancel) -> Result<Round> {
         let _turn = self.turn.lock();
         shard.env.check_healthy()?;
         let state = shard.snapshot();
-        // Each opening reads all of the system collection.
+        // The system collection is never archived, because each opening reads all of it.
         let is_closed = |view: &&View| view.collection.ledger.position().segment > 1;
         let others = state.collections.values().filter(|view| view.collection.id != state.system);
         let mut views: Vec<&View> = others.filter(is_closed).collect();
@@ -127,7 +129,7 @@ impl Archiver {
             match step.run(is_fit) {
                 Ok(step) => round = round.max(step),
                 Err(error) if error.code() == Code::Closed => return Err(error),
-                // Its files may be gone.
+                // The collection was dropped or moved, so its files may be gone.
                 Err(_) if cancel.check().is_err() => round = round.max(Round::Waiting),
                 Err(error) => {
                     let name = &view.descriptor.name;
@@ -135,6 +137,7 @@ impl Archiver {
                 }
             }
         }
+        // Publish the result to waiting writers and to health checks.
         self.room.set_growing(round == Round::Moved || round == Round::Waiting && outcome.is_ok());
         if round == Round::Moved {
             shard.env.progress.notify();
@@ -148,12 +151,12 @@ impl Archiver {
     }
 }
 
-/// Where the segments of a collection move, if the settings name a place.
+/// Returns where the segments of a collection move, if an object store is configured.
 fn destination(env: &Environment, id: CollectionId) -> Option<Destination> {
     env.archive.own_place().map(|place| Destination { place, folder: env.archive.folder(id) })
 }
 
-/// Where a collection can have objects: also in the places that the settings named earlier.
+/// Returns where a collection can have objects. This includes object stores that were configured earlier.
 pub(in crate::shard) fn destinations(
     env: &Environment,
     id: CollectionId,
@@ -176,7 +179,7 @@ impl Shard {
 }
 
 impl ArchiveStep<'_> {
-    /// Does what is due. `is_fit` is the result of [`check_place`].
+    /// Runs the due purge, download, upload or encryption. `is_store_usable` is the result of [`check_object_store`].
     fn run(&self, is_fit: bool) -> Result<Round> {
         let &ArchiveStep { shard, view, cancel, .. } = self;
         let settings = shard.env.archive.settings();
@@ -223,7 +226,8 @@ impl ArchiveStep<'_> {
                 return Ok(Round::Idle);
             }
         };
-        // In this order. A copy that begins after the look has a restart point after this segment.
+        // This must precede the check for pauses. A copy that begins after that check then has a restart point after
+        // this segment.
         if let Some(round) = self.release(&oldest)? {
             return Ok(round);
         }
@@ -253,7 +257,8 @@ impl ArchiveStep<'_> {
         Ok(Round::Moved)
     }
 
-    /// Makes sure that the next opening needs nothing of a segment. Returns the result of the round if this is not true yet.
+    /// Makes sure that the next opening needs nothing of a segment. Returns the result of the round if this is not
+    /// true yet.
     fn release(&self, oldest: &OldestLocal) -> Result<Option<Round>> {
         let shard = self.shard;
         let collection = &self.view.collection;
@@ -285,12 +290,12 @@ impl ArchiveStep<'_> {
     }
 }
 
-/// Checks that the segments of `views` can move to the place of the settings.
+/// Checks that the segments of `views` can move to the configured object store.
 fn check_place(archive: &Archive, views: &[&View]) -> Result<()> {
     let Some(place) = archive.own_place().filter(|_| archive.settings().moves_segments()) else {
         return Ok(());
     };
-    // Earlier versions have written no marker, so only their objects show that this is the right place.
+    // Earlier versions have written no marker, so only their objects show that this is the right object store.
     let is_claimed = archive.has_claim(&place)?;
     for view in views.iter().filter(|view| !is_claimed && view.descriptor.status != Status::Moved) {
         let is_there = view

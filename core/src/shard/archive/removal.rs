@@ -5,8 +5,8 @@
 //!   follower:  waits for this record ──▶ compares the new objects with its log ──▶ names them in its stubs
 //! ```
 //!
-//! Each replica establishes by itself that no object has the documents. The record only tells a follower when to look. If it finds work
-//! that the leader did not know of, it does this itself.
+//! Each replica verifies by itself that no object has the documents. The record only triggers the check of a follower.
+//! If the follower finds work that the leader did not know of, it does this work itself.
 
 use super::{ArchiveStep, Archiver, LEADER_WITHIN_US, Round, destinations};
 use crate::collection::{CollectionId, Status};
@@ -22,11 +22,11 @@ use crate::shard::state::View;
 
 /// How long a follower waits for a leader that cannot log its result, because earlier versions run.
 const UNLOGGED_US: u64 = 15_000_000;
-/// Interval at which it looks at the objects meanwhile.
+/// Interval at which a waiting follower polls the objects.
 const LOOK_US: u64 = 1_000_000;
 /// The field of the record: the documents of the erasure leaves before this position are in no object.
 const CLEAN_BEFORE: &str = "clean_before";
-/// Its value after a purge.
+/// The value of [`CLEAN_BEFORE`] after a purge.
 const PURGED: u64 = i64::MAX as u64;
 
 /// A removal of a follower that waits for the leader.
@@ -35,7 +35,7 @@ const PURGED: u64 = i64::MAX as u64;
 pub(in crate::shard) struct Awaited {
     /// The number of the waiting erasures that it covers. Their documents are in no local file.
     pub erasures: usize,
-    /// When it began to wait, and when it last looked at the objects, in monotonic microseconds.
+    /// When the follower began to wait, in monotonic microseconds.
     since_us: u64,
     /// When the follower last listed the objects. It waits at least `LOOK_US` before the next
     /// attempt.
@@ -57,7 +57,8 @@ impl Archiver {
         self.awaited.lock().remove(&id);
     }
 
-    /// Removes the documents of the `waiting` erasures from the archive. Returns false if this has to wait for the leader.
+    /// Removes the documents of the `erasures` erasures from the archive. Returns false if this has to wait for the
+    /// leader.
     pub(in crate::shard) fn erase(
         &self,
         shard: &Shard,
@@ -107,7 +108,8 @@ impl Archiver {
         Ok(())
     }
 
-    /// Asks for the objects of all groups to be encrypted with the master key of the folder, if the database has an archive.
+    /// Asks for the objects of all groups to be encrypted with the master key of the folder, if the database has an
+    /// archive.
     pub(crate) fn request_encryption(&self, shard: &Shard) -> Result<()> {
         match shard.env.archive.has_places() || shard.has_archived() {
             true => shard.env.archive.request_encryption(),
@@ -115,8 +117,8 @@ impl Archiver {
         }
     }
 
-    /// The number and the length of the archived segments whose objects may lack the master key of the folder. A collection whose objects
-    /// no stub names counts as one.
+    /// The number and the length of the archived segments whose objects may lack the master key of the folder. A
+    /// collection whose objects no stub names counts as one.
     pub(crate) fn unencrypted_segments(&self, shard: &Shard) -> Result<(u64, u64)> {
         let state = shard.snapshot();
         let mut left = (0, 0);
@@ -147,7 +149,8 @@ impl View {
 }
 
 impl ArchiveStep<'_> {
-    /// Removes all documents of a purged collection from the archive. Returns false if this has to wait for the leader.
+    /// Removes all documents of a purged collection from the archive. Returns false if this has to wait for the
+    /// leader.
     pub(super) fn purge(&self) -> Result<bool> {
         let &ArchiveStep { archiver, view, .. } = self;
         let id = view.collection.id;
@@ -159,7 +162,7 @@ impl ArchiveStep<'_> {
         Ok(is_done)
     }
 
-    /// Removes the documents `due`, which `erasures` leaves before `end_seq` have erased.
+    /// Removes the documents `to_remove`, which `erasures` leaves before `end_seq` have erased.
     fn remove(&self, due: &Positions, end_seq: u64, erasures: usize) -> Result<bool> {
         let &ArchiveStep { archiver, shard, view, cancel } = self;
         let id = view.collection.id;
@@ -231,7 +234,7 @@ impl ArchiveStep<'_> {
         let places = &destinations(&shard.env, id)?;
         let change = Change { due, renews_keys: true, places, may_write, cancel };
         if !view.collection.ledger.change_objects(&change)? {
-            // A look reads the header of each object, so the pause grows with their number.
+            // A poll reads the header of each object, so the pause grows with their number.
             let now_us = clock.monotonic_us();
             archiver.key_looks_us.lock().insert(id, now_us + LOOK_US + 10 * (now_us - begun_us));
             return Ok(Round::Idle);

@@ -1,5 +1,5 @@
-//! Keeps writers from filling the disk of a database with an archive. A segment moves only after its keys are in a table and the
-//! records after it are in the ledger. On a full disk this cannot happen, so nothing would ever free it.
+//! Keeps writers from filling the disk of a database with an archive. A segment moves only after its keys are in a
+//! table and the records after it are in the ledger. On a full disk this cannot happen, so nothing would ever free it.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::shard::environment::Environment;
 
 /// Space for a restart point, a manifest and a stub.
 const SMALL_FILES_BYTES: u64 = 4 << 20;
-/// Writers ask the disk again after they have used this much, because other programs use it too.
+/// Writers check the free space again after they have used this much, because other programs use the disk too.
 const CREDIT_BYTES_MAX: u64 = 8 << 20;
 /// Space that each write needs besides its documents.
 const WRITE_BYTES: u64 = 1 << 10;
@@ -18,10 +18,10 @@ const WRITE_BYTES: u64 = 1 << 10;
 const WAIT_US_MAX: u64 = 20_000_000;
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
-/// The free space as writers know it.
+/// Admits writes only while the disk keeps enough free space for archiving.
 #[derive(Debug, Default)]
 pub(in crate::shard) struct Room {
-    /// What writers can use before one of them asks the disk.
+    /// The bytes that writers can use before one of them checks the free space again.
     credit_bytes: AtomicI64,
     /// Whether the archive is working on a due segment.
     is_growing: AtomicBool,
@@ -32,8 +32,8 @@ impl Room {
         self.is_growing.store(is_growing, Ordering::Release);
     }
 
-    /// Waits until the disk has space for a write of `bytes`, and for all work that earlier writes have left. Fails with
-    /// `storage_full` if no segment frees it in time.
+    /// Waits until the disk has space for a write of `bytes`, and for all work that earlier writes have left. Fails
+    /// with `storage_full` if no segment frees it in time.
     pub fn take(&self, env: &Environment, bytes: u64) -> Result<()> {
         self.take_within(env, bytes, WAIT_US_MAX)
     }

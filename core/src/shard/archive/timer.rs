@@ -1,13 +1,13 @@
-//! When the rounds of the archiver are due.
+//! Schedules the rounds of the archiver.
 
 use super::{Archiver, Round};
 use crate::host::cancel::Cancel;
 use crate::shard::Shard;
 use crate::shard::background::jobs::Next;
 
-/// Interval at which due segments are looked for. A command ends before the first look.
+/// Interval between checks for due segments. A short-lived command ends before the first check.
 const LOOK_US: u64 = 1_000_000;
-/// Delay before the next look while a segment waits for a flush or for another replica.
+/// Delay before the next check while a segment waits for a flush or for another replica.
 const WAIT_US: u64 = 250_000;
 /// Delay after a failure.
 const RETRY_US: u64 = 3_000_000;
@@ -19,7 +19,8 @@ impl Archiver {
         *self.timer.lock() = (first_us, self.wake.seen());
     }
 
-    /// Runs a round if one is due. A failure changes no file, so it does not disable writes. It is kept for health checks.
+    /// Runs a round if one is due. A failure changes no file, so it does not disable writes. It is kept for health
+    /// checks.
     pub(in crate::shard) fn run_due(&self, shard: &Shard, cancel: &dyn Cancel) -> Next {
         let clock = &shard.env.host.clock;
         let seen = self.wake.seen();

@@ -1,8 +1,9 @@
 //! Building an index over existing records while the collection is in use.
 //!
-//! One step reads a range of old records from the ledger, writes their index entries as tables, and stores these tables
-//! and `built_seq` in the manifest. So a crash loses at most one step, and no entry is added twice. After the last
-//! step, a unique index is searched for duplicates. The result is logged: `ready`, or `failed` with the offending keys.
+//! One step reads a range of old records from the ledger, writes their index entries as tables, and stores these
+//! tables and `built_seq` in the manifest. So a crash loses at most one step, and no entry is added twice. After the
+//! last step, a unique index is searched for duplicates. The result is logged: `ready`, or `failed` with the offending
+//! keys.
 //!
 //! New records are added to the memtable of the index when they are applied. They are checked for duplicates only
 //! against the part of the index that exists by then. The search after the last step finds duplicates that this check
@@ -172,11 +173,13 @@ impl TableWorkers {
         cancel: &dyn Cancel,
     ) -> Result<Step> {
         let collection = &view.collection;
+        // The old records must be durable in the ledger before a table refers to them.
         if collection.ledger.position().end_seq < index.since_seq {
             shard.seal(collection.id)?;
             shard.write_blocks()?;
         }
         shard.sealer.cover(shard.context(), collection.id, index.since_seq)?;
+        // Collect index entries until the memory of one step is full.
         let from_seq = index.built_seq.load(Ordering::Acquire);
         let memtable = Arc::new(MemTable::new());
         let bytes_max = shard.env.tuning.memtable_bytes_max() / STEP_SHARE;
@@ -361,7 +364,7 @@ fn was_ready(view: &View, index: &Index) -> bool {
     view.descriptor.indexes.iter().any(|wanted| wanted.id == index.id && wanted.is_ready())
 }
 
-/// Whether the record at `seq` has indexed values that earlier versions did not reach.
+/// Whether the record at `seq` has nested values that earlier versions did not index.
 fn has_new_values(view: &View, index: &Index, seq: u64) -> Result<bool> {
     let Some(document) = view.collection.read(seq)?.record_document() else { return Ok(false) };
     let object = document.try_to_object()?;
@@ -427,7 +430,8 @@ fn doubles(
     let collection = &view.collection;
     let revisions = view.descriptor.settings.revisions;
     let tables = index.tables.load_full();
-    // Earlier versions accepted equal values that they did not reach. These must not make a ready index fail.
+    // Earlier versions accepted duplicates of nested values that they did not index. These must not make a ready index
+    // fail.
     let is_tolerant = index.fields.is_nested() && was_ready(view, index);
     let mut doubles = Vec::new();
     let mut value = Vec::new();

@@ -1,7 +1,7 @@
 //! Flushing memtables to tables, and compacting tables.
 //!
-//! A flush writes and syncs the table files, then makes sure that a restart point covers the records they refer to, and
-//! only then adds them to the manifest. The module `table` chooses compactions with a pure function; this module
+//! A flush writes and syncs the table files, then makes sure that a restart point covers the records they refer to,
+//! and only then adds them to the manifest. The module `table` chooses compactions with a pure function; this module
 //! executes them. The memtables of a collection and of its indexes are frozen together and added to the same manifest,
 //! so a single watermark tells which records are in tables.
 
@@ -58,9 +58,9 @@ impl OpenCollection {
         manifest.store(&env.host.vfs, &self.dir, self.id.0)
     }
 
-    /// Stores a manifest that names new tables, and calls `discard` if they are not needed after a failure. The manifest
-    /// may be on disk although storing it failed, because the file is renamed before its folder is synced. The tables it
-    /// names must then be kept.
+    /// Stores a manifest that names new tables, and calls `discard` if they are not needed after a failure. The
+    /// manifest may be on disk although storing it failed, because the file is renamed before its folder is synced.
+    /// The tables it names must then be kept.
     pub(in crate::shard) fn store_manifest_or(
         &self,
         env: &Environment,
@@ -134,6 +134,7 @@ impl TableWorkers {
         let collection = &view.collection;
         self.fail_damaged(shard, collection)?;
         shard.sealer.cover(shard.context(), collection.id, unit.end_seq)?;
+        // Write the tables without holding a lock.
         let options = table_options(&shard.env, view, false);
         let primary = write_memtable(&shard.env, view, &collection.files, &unit.primary, &options)?;
         let mut indexes: Vec<Written<'_>> = Vec::with_capacity(unit.indexes.len());
@@ -142,6 +143,7 @@ impl TableWorkers {
             let metas = metas.inspect_err(|_| discard(collection, &primary, &indexes))?;
             indexes.push((index, memtable, metas));
         }
+        // Add them to the manifest, and advance the watermark.
         let mut work = collection.table_work.lock();
         if collection.purged.load(Ordering::Acquire) {
             discard(collection, &primary, &indexes);
@@ -164,6 +166,7 @@ impl TableWorkers {
         collection
             .store_manifest_or(&shard.env, &manifest, || discard(collection, &primary, &indexes))?;
         work.manifest = manifest;
+        // Replace the memtables by the tables for readers.
         let tables = open_tables(&shard.env, &collection.files, &primary);
         collection.replace_tables(&collection.tables, |set| {
             Ok(set.with_flushed(&unit.primary, tables))
@@ -308,8 +311,8 @@ impl TableWorkers {
     }
 }
 
-/// Returns the options for tables of the collection, or of one of its indexes. Tables of indexes, and those with personal
-/// keys, get no entries of records that are erased by now.
+/// Returns the options for tables of the collection, or of one of its indexes. Tables of indexes, and those with
+/// personal keys, get no entries of records that are erased by now.
 fn table_options(env: &Environment, view: &View, is_index: bool) -> TableOptions {
     let options = TableOptions {
         compression: view.descriptor.settings.compression,
@@ -324,8 +327,8 @@ fn table_options(env: &Environment, view: &View, is_index: bool) -> TableOptions
     TableOptions { omitted, ..options }
 }
 
-/// Returns the size of tables that an erasure rewrites. They are a sixteenth of the usual size, unless `set` would have more
-/// than about 32 of them.
+/// Returns the size of tables that an erasure rewrites. They are a sixteenth of the usual size, unless `set` would
+/// have more than about 32 of them.
 fn erasable_bytes_max(usual_bytes: u64, set: &TableSet) -> u64 {
     let all_bytes: u64 = set.tables().map(|table| table.meta().file_bytes).sum();
     (all_bytes / 32).clamp(usual_bytes / 16, usual_bytes)
@@ -381,13 +384,15 @@ pub(in crate::shard) fn compact(
         None => (&collection.files, &collection.tables),
         Some(index) => (&index.files, &index.tables),
     };
+    // Merge the input tables without holding a lock.
     let set = tables.load_full();
     let inputs: Vec<Arc<Table>> =
         set.tables().filter(|table| job.takes(table.meta().number)).cloned().collect();
     let added = match job.trivial_move {
         true => Vec::new(),
         false => {
-            // Otherwise each attempt would fill the disk for a while, and writers could not use the last free space for the log.
+            // Otherwise each attempt would fill the disk for a while, and writers could not use the last free space
+            // for the log.
             let needed = inputs.iter().map(|table| table.meta().file_bytes).sum();
             collection.check_space(env, "merging tables", needed)?;
             let mut options = table_options(env, view, index.is_some());
@@ -401,6 +406,7 @@ pub(in crate::shard) fn compact(
     };
     env.efforts.compactions.wrote(added.iter().map(|meta| meta.file_bytes).sum());
     let opened = open_tables(env, files, &added);
+    // Replace the inputs by the outputs, first in the manifest and then for readers.
     let mut work = collection.table_work.lock();
     let dropped = index.is_some_and(|index| collection.index(index.id).is_none());
     if dropped || collection.purged.load(Ordering::Acquire) {

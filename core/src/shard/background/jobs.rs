@@ -1,11 +1,12 @@
-//! The table of all background jobs, and the loop that runs them. The threads of a database (`database/background.rs`) and
-//! simulations ([`Shard::run_background`]) both use it.
+//! The table of all background jobs, and the loop that runs them. The threads of a database (`database/background.rs`)
+//! and simulations ([`Shard::run_background`]) both use it.
 //!
-//! A job is a function that does one step, and returns when it is due again. A *round* runs the jobs of one kind of thread in the
-//! order of the table. It ends after the first job that returns [`Next::Again`], so earlier jobs have priority.
+//! A job is a function that does one step, and returns when it is due again. A *round* runs the jobs of one kind of
+//! thread in the order of the table. It ends after the first job that returns [`Next::Again`], so earlier jobs have
+//! priority.
 //!
-//! Writers wait for the sealer and for the table workers. So these threads never wait for the archive: they leave such steps to the
-//! archive worker (`scope.rs`).
+//! Writers wait for the sealer and for the table workers. So these threads never wait for the archive: they leave such
+//! steps to the archive worker (`scope.rs`).
 
 use std::time::Duration;
 
@@ -120,8 +121,8 @@ impl From<bool> for Next {
     }
 }
 
-/// One step of a job. [`note_failure`] is the rule for its errors. A job whose failure must not disable writes keeps the error
-/// for health checks, and does not return it.
+/// One step of a job. [`note_failure`] is the rule for its errors. A job whose failure must not disable writes keeps
+/// the error for health checks, and does not return it.
 type Step = fn(&Shard, Scope, &dyn Cancel) -> Result<Next>;
 
 struct Job {
@@ -198,8 +199,9 @@ pub fn run_round(shard: &Shard, thread: Thread, cancel: &dyn Cancel) -> Result<N
     Ok(next.min(env.archive.rests_until_us().into()))
 }
 
-/// The rule for errors of background work. A step is repeated after a full disk, while the archive is away, and in a replica while
-/// its group cannot be reached. Any other failure disables writes, because it leaves the state of a file unknown.
+/// Handles an error of background work. A step is retried after a full disk, while the archive is unreachable, and in
+/// a replica while its group is unreachable. Any other failure disables writes, because it leaves the state of a file
+/// unknown.
 pub fn note_failure(shard: &Shard, job: &str, error: &Error) {
     match error.code() {
         Code::StorageFull | Code::Closed => {}

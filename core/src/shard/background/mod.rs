@@ -1,5 +1,5 @@
-//! What the threads of a database do for a shard after a commit: blocks, tables, indexes, restart points, and the files
-//! with statistics and rendered texts. `jobs.rs` lists all jobs, and `database/background.rs` has the threads.
+//! The background work of a shard: writing blocks, tables, indexes, restart points, statistics and TOML files.
+//! `jobs.rs` lists all jobs, and `database/background.rs` has the threads.
 
 pub mod builder;
 pub mod flusher;

@@ -1,5 +1,6 @@
-//! A queue of collections whose optional files a table worker has to look at: columns, or the runs of maps. If no caller waits for the
-//! result, the worker rests between two steps, so that writers do not notice it.
+//! A rate-limited queue of collections whose optional files a table worker has to update: columns, or the runs of
+//! maps. If no caller waits for the result, the worker pauses between two steps, so that it does not slow down
+//! writers.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,9 +13,9 @@ use crate::shard::environment::Signal;
 /// The collections that wait for one kind of work.
 #[derive(Debug)]
 pub struct PacedQueue {
-    /// Measures each step, and times the rest after it.
+    /// Measures each step, and times the pause after it.
     clock: Arc<dyn Clock>,
-    /// A rest takes this many times as long as the work before it.
+    /// A pause takes this many times as long as the work before it.
     rest_factor: u64,
     /// Wakes the workers; `None` if the database is read-only.
     signal: Option<Arc<Signal>>,
@@ -31,7 +32,7 @@ struct Queue {
     waiting: VecDeque<(CollectionId, bool)>,
     /// The number of steps in progress.
     running: usize,
-    /// The end of the rest, in monotonic microseconds.
+    /// The end of the pause, in monotonic microseconds.
     rests_until_us: Option<u64>,
 }
 
@@ -45,7 +46,7 @@ impl PacedQueue {
         PacedQueue { clock, rest_factor, signal, queue, unpublished }
     }
 
-    /// Lets a worker look at a collection.
+    /// Queues a collection, and wakes the workers. Urgent work ignores the pause.
     pub(in crate::shard) fn add(&self, id: CollectionId, is_urgent: bool) {
         let Some(signal) = &self.signal else { return };
         {
@@ -63,14 +64,14 @@ impl PacedQueue {
         self.unpublished.lock().push((id, is_urgent));
     }
 
-    /// Notes that a state of the shard was published.
+    /// Queues the collections that have waited for the next published state of the shard.
     pub(in crate::shard) fn note_published(&self) {
         let due = std::mem::take(&mut *self.unpublished.lock());
         due.into_iter().for_each(|(id, is_urgent)| self.add(id, is_urgent));
     }
 
-    /// Calls `step` for the next due collection that `takes` accepts. It returns whether that collection needs another step.
-    /// Returns false if nothing was due.
+    /// Calls `step` for the next due collection for which `accepts` is true. `step` returns whether that collection
+    /// needs another step. Returns false if nothing was due.
     pub(in crate::shard) fn run(
         &self,
         takes: impl Fn(CollectionId) -> bool,
@@ -98,7 +99,7 @@ impl PacedQueue {
         true
     }
 
-    /// Ends the rest if it is over. Returns when to call this again, in monotonic microseconds.
+    /// Ends the pause if it is over. Returns when to call this again, in monotonic microseconds.
     pub fn end_rest(&self) -> Option<u64> {
         let mut queue = self.queue.lock();
         let until_us = queue.rests_until_us.filter(|_| !queue.waiting.is_empty())?;
@@ -111,7 +112,7 @@ impl PacedQueue {
         None
     }
 
-    /// Makes all waiting work urgent. Returns whether there is none.
+    /// Makes all waiting work urgent. Returns true if no work is waiting or running.
     pub fn hurry(&self) -> bool {
         let mut queue = self.queue.lock();
         queue.waiting.iter_mut().for_each(|(_, is_urgent)| *is_urgent = true);

@@ -19,8 +19,8 @@ use crate::shard::state::ShardState;
 /// registry a thousand times.
 const GATHER_US: u64 = 500_000;
 
-/// Number of files that are written at once. Each needs two syncs, for which opening, closing and the other work of the
-/// sealer wait.
+/// Number of files that are written at once. Each needs two syncs, for which opening, closing and the other work of
+/// the sealer wait.
 const RENDERED_AT_ONCE: usize = 8;
 /// Name of the file that describes a collection.
 pub(in crate::shard) const METADATA_NAME: &str = "metadata.toml";
@@ -54,8 +54,8 @@ impl Rendering {
         if self.since_us.load(Ordering::Acquire) == 0 { Ok(None) } else { Ok(Some(since_us)) }
     }
 
-    /// Writes the files that are out of date when the database is opened. If there are many, the sealer's thread writes
-    /// most of them later. After a complete close, they are all right.
+    /// Writes the files that are out of date when the database is opened. If there are many, the sealer's thread
+    /// writes most of them later. After a clean shutdown, all files are up to date.
     pub fn render_at_opening(&self, cx: Context<'_>) -> Result<()> {
         self.render(
             cx,
@@ -107,7 +107,7 @@ impl Rendering {
         rewrite(cx.env, &path, &text)
     }
 
-    /// Notes that the descriptor of `id` has changed.
+    /// Records that the descriptor of `id` has changed.
     pub(in crate::shard) fn note_stale(&self, env: &Environment, id: CollectionId) {
         self.stale.lock().insert(id);
         let now_us = env.host.clock.monotonic_us().max(1);

@@ -9,8 +9,8 @@
 //! 4. Recycle log segments.
 //!
 //! Closing a database makes a last restart point, so that the next opening has nothing to replay. But if syncing all
-//! changed ledgers takes too long, the log is kept. The next opening finds the other blocks in the ledgers, or replays the
-//! log if a power loss has destroyed them.
+//! changed ledgers takes too long, the log is kept. The next opening finds the other blocks in the ledgers, or replays
+//! the log if a power loss has destroyed them.
 
 mod file;
 
@@ -33,7 +33,7 @@ use crate::shard::two_phase::TwoPhase;
 pub use file::{Copied, PartOf, Partial, RestartPoint};
 
 impl Sealer {
-    /// Stores that the database has another group.
+    /// Adds a group to the stored list of the database's groups.
     pub(crate) fn add_group(&self, env: &Environment, group: u32) -> Result<()> {
         let mut restart = self.lock();
         if let Err(at) = restart.groups.binary_search(&group) {
@@ -42,7 +42,8 @@ impl Sealer {
         Ok(())
     }
 
-    /// Stores that the folder can have runs of maps. An earlier engine then refuses it, because its erasures would not reach them.
+    /// Stores that the folder can have runs of maps. An earlier engine then refuses it, because its erasures would not
+    /// reach them.
     pub(in crate::shard) fn note_maps(&self, env: &Environment) -> Result<()> {
         let mut restart = self.lock();
         if !restart.has_maps {
@@ -68,7 +69,8 @@ impl Sealer {
         self.make_restart_point_until(cx, restart, u64::MAX)
     }
 
-    /// Makes a restart point, unless syncing the ledgers takes longer than until `deadline_us`. Then the last one remains.
+    /// Makes a restart point, unless syncing the ledgers takes longer than until `deadline_us`. Then the last one
+    /// remains.
     fn make_restart_point_until(
         &self,
         cx: Context<'_>,
@@ -159,8 +161,8 @@ impl Sealer {
         Ok(())
     }
 
-    /// Syncs the `dirty` ledgers and their signed notes until `deadline_us`, and enters them in `next`. Returns false if
-    /// some are left.
+    /// Syncs the `dirty` ledgers and their signed notes until `deadline_us`, and enters them in `next`. Returns false
+    /// if some are left.
     fn sync_ledgers(
         &self,
         env: &Environment,
@@ -239,8 +241,8 @@ impl Sealer {
         }
     }
 
-    /// Makes the ledger of a collection durable while the database is opened, and enters its end in the restart point. The
-    /// last close may not have synced it, and no manifest may cover blocks that a power loss can remove.
+    /// Makes the ledger of a collection durable while the database is opened, and enters its end in the restart point.
+    /// The last close may not have synced it, and no manifest may cover blocks that a power loss can remove.
     pub(in crate::shard) fn cover_at_opening(
         &self,
         env: &Environment,
@@ -265,7 +267,7 @@ impl Sealer {
 
     /// Whether the log has grown enough for the next restart point.
     pub fn restart_point_is_due(&self, cx: Context<'_>) -> bool {
-        // The last commit has noted the size. Asking the log itself would wait for the next commit, which locks the
+        // The last commit has cached the size. Reading it from the log would wait for the next commit, which locks the
         // commit state while it syncs.
         let noted_bytes = cx.committer.log_bytes();
         if noted_bytes > 0 && !cx.is_replica() {
@@ -273,8 +275,8 @@ impl Sealer {
         }
         let commit_state = cx.committer.lock_state();
         if matches!(commit_state.journal, Journal::Agreed(_)) {
-            // Count only what was applied since the last restart point. The replicated log may be longer, because other
-            // nodes may still need its entries.
+            // Count only what was applied since the last restart point. The replicated log may be longer, because
+            // other nodes may still need its entries.
             return cx.committer.log_bytes() > cx.env.tuning.log_bytes_max / 8;
         }
         commit_state.log().is_some_and(|log| self.log_has_grown(cx.env, log.total_bytes()))
@@ -305,9 +307,9 @@ impl Sealer {
         self.make_restart_point(shard.context())
     }
 
-    /// Closes a replica and writes its last restart point. The node must have left its group before; the other replicas
-    /// continue without it. If the ledgers cannot be synced before `deadline_us`, the earlier restart point remains, and the
-    /// next start applies the group's log from there.
+    /// Closes a replica and writes its last restart point. The node must have left its group before; the other
+    /// replicas continue without it. If the ledgers cannot be synced before `deadline_us`, the earlier restart point
+    /// remains, and the next start applies the group's log from there.
     pub fn close_replica(&self, shard: &Shard, deadline_us: u64) -> Result<()> {
         shard.close_epoch();
         shard.committer.lock_state().journal = Journal::Closed;
@@ -317,8 +319,8 @@ impl Sealer {
         self.make_restart_point_until(cx, &mut restart, deadline_us)
     }
 
-    /// Closes the log and writes the last restart point. If all ledgers can be synced before `deadline_us`, the next opening
-    /// has nothing to replay, and a closed database keeps only a short log.
+    /// Closes the log and writes the last restart point. If all ledgers can be synced before `deadline_us`, the next
+    /// opening has nothing to replay, and a closed database keeps only a short log.
     pub fn close_log(&self, shard: &Shard, deadline_us: u64) -> Result<()> {
         let mut restart = self.lock();
         self.write_blocks_locked(shard.context(), &mut restart)?;

@@ -54,8 +54,8 @@ pub(crate) struct Sealer {
     pub restart_log_bytes: AtomicU64,
     /// State of the replica in the last restart point, and the index of its entry.
     member: Mutex<Option<(u64, Member)>>,
-    /// Whether the last restart point is known to be durable. The process that stored it may have been killed before it
-    /// synced the folder.
+    /// Whether the last restart point is known to be durable. The process that stored it may have been killed before
+    /// it synced the folder.
     pub is_durable: AtomicBool,
 }
 
@@ -85,7 +85,7 @@ impl Sealer {
         self.member.lock().clone()
     }
 
-    /// Notes a new restart point.
+    /// Caches the replica state of a new restart point.
     pub fn note_restart(&self, restart: &RestartPoint) {
         *self.member.lock() = restart.member.clone().map(|member| (restart.applied, member));
     }
@@ -110,7 +110,7 @@ impl Sealer {
         drop(self.lock());
     }
 
-    /// Notes that a collection has pending records since `now_us`, so that they are sealed in time.
+    /// Records that a collection has pending records since `now_us`, so that they are sealed in time.
     pub fn note_pending(
         &self,
         env: &Environment,
@@ -133,18 +133,18 @@ impl Sealer {
         shard.env.wait_for_workers("a block to be written", look, write)
     }
 
-    /// Notes ledgers that the next restart point has to sync.
+    /// Records ledgers that the next restart point has to sync.
     pub fn note_dirty(&self, ids: impl IntoIterator<Item = CollectionId>) {
         self.dirty.lock().extend(ids);
     }
 
-    /// Notes that a power loss can remove or damage the file of the last signed checkpoint.
+    /// Records that a power loss can remove or damage the file of the last signed checkpoint.
     pub fn note_unsynced_note(&self, collection: &OpenCollection) {
         collection.has_unsynced_note.store(true, Ordering::Release);
         self.note_dirty([collection.id]);
     }
 
-    /// Notes that `id` has blocks without a signed checkpoint.
+    /// Records that `id` has blocks without a signed checkpoint.
     pub fn note_unsigned(&self, env: &Environment, id: CollectionId) {
         if env.durability != Durability::None {
             self.unsigned.lock().entry(id).or_insert(env.host.clock.monotonic_us());
@@ -239,6 +239,7 @@ impl Sealer {
         let collection = view.collection.clone();
         drop(state);
         let Some(job) = collection.sealing.lock().front().cloned() else { return Ok(()) };
+        // Hash and encode the block, and append it once its seal is durable.
         collection.mend_end()?;
         let prepared = ahead.take(&collection, &job)?;
         let block = collection.ledger.seal_prepared(job.timestamp_us, prepared)?;
@@ -260,6 +261,7 @@ impl Sealer {
             let seqs = job.first_seq..job.first_seq + job.count + 1;
             KINDS.iter().for_each(|kind| kind.note_block(cx.env, view, seqs.clone()));
         }
+        // Schedule the sync and the signature of the block.
         collection.sealing.lock().pop_front();
         self.note_dirty([id]);
         self.note_unsigned(cx.env, id);
@@ -274,9 +276,9 @@ impl Sealer {
         Ok(())
     }
 
-    /// Syncs a ledger that contains much unsynced data. Returns false if there is none, or if another worker does this.
-    /// Without early syncs, a restart point would have to write up to 20 MiB at once, and all commits and the sealer
-    /// would wait meanwhile.
+    /// Syncs a ledger that contains much unsynced data. Returns false if there is none, or if another worker does
+    /// this. Without early syncs, a restart point would have to write up to 20 MiB at once, and all commits and the
+    /// sealer would wait meanwhile.
     pub(in crate::shard) fn sync_ledger_early(&self, cx: Context<'_>) -> Result<bool> {
         // If a disk needs longer for a sync than the next 4 MiB need to arrive, all workers would only sync. So one
         // worker does this, and another one flushes and compacts.
@@ -304,7 +306,8 @@ impl Sealer {
         self.sync_log(cx, restart)
     }
 
-    /// Syncs everything written to the log. The commit state is not locked during the sync, so that writers can continue.
+    /// Syncs everything written to the log. The commit state is not locked during the sync, so that writers can
+    /// continue.
     pub(in crate::shard) fn sync_log(
         &self,
         cx: Context<'_>,
@@ -389,7 +392,8 @@ fn check_head(collection: &OpenCollection, job: &SealJob) -> Result<()> {
     }
 }
 
-/// Returns when the pending records of a collection must be sealed. `None` if there are none, or if no interval is set.
+/// Returns when the pending records of a collection must be sealed. `None` if there are none, or if no interval is
+/// set.
 fn deadline_of(view: &View) -> Option<u64> {
     let progress = *view.collection.progress.lock();
     let is_pending = progress.next_seq > progress.unsealed_first;

@@ -81,8 +81,8 @@ impl Statistics {
         self.stored.lock().get(&id).copied()
     }
 
-    /// Reads the stored counters. The file does not exist when a new database is opened. If it is damaged, a writer counts
-    /// again, because nothing else depends on it.
+    /// Reads the stored counters. The file does not exist when a new database is opened. If it is damaged, a writable
+    /// database starts again from zero, because nothing else depends on it.
     pub fn load(&self, env: &Environment) -> Result<()> {
         let path = path(&env.dir, env.shard_number);
         let Some(bytes) = env.read_file(&path)? else { return Ok(()) };
@@ -103,8 +103,8 @@ impl Statistics {
         remove_found(&*env.host.vfs, &path(&env.dir, env.shard_number))
     }
 
-    /// Stores the counters if they have changed since the last time. The next restart point syncs the folder of the file.
-    /// Until then, a power loss can bring the previous counters back.
+    /// Stores the counters if they have changed since the last time. The next restart point syncs the folder of the
+    /// file. Until then, a power loss can bring the previous counters back.
     pub(in crate::shard) fn store(&self, cx: Context<'_>) -> Result<()> {
         let state = cx.snapshot();
         let counted =

@@ -1,4 +1,5 @@
-//! The job for the durability mode `interval`. It syncs the log at most one interval after a write, and is idle without writes.
+//! The job for the durability mode `interval`. It syncs the log at most one interval after a write, and is idle
+//! without writes.
 
 use super::jobs::Next;
 use crate::error::Result;

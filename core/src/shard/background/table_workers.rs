@@ -33,7 +33,7 @@ impl TableWorkers {
         self.flushes.lock().pop_front()
     }
 
-    /// Notes that a collection may need a compaction.
+    /// Records that a collection may need a compaction.
     pub fn queue_compaction(&self, id: CollectionId) {
         self.compactions.lock().insert(id);
     }
@@ -43,7 +43,7 @@ impl TableWorkers {
         self.compactions.lock().clone()
     }
 
-    /// Notes that a collection needs no compaction.
+    /// Records that a collection needs no compaction.
     pub fn is_compact(&self, id: CollectionId) {
         self.compactions.lock().remove(&id);
     }
@@ -53,12 +53,12 @@ impl TableWorkers {
         self.forgotten.lock().insert((id, index.id), index);
     }
 
-    /// The collections and numbers of these indexes.
+    /// Returns the collection and the id of each dropped index that still has tables.
     pub fn forgotten_indexes(&self) -> Vec<(CollectionId, u32)> {
         self.forgotten.lock().keys().copied().collect()
     }
 
-    /// Takes such an index, so that its tables can be deleted.
+    /// Takes a dropped index, so that its tables can be deleted.
     pub fn take_forgotten(&self, id: CollectionId, number: u32) -> Option<Arc<Index>> {
         self.forgotten.lock().remove(&(id, number))
     }

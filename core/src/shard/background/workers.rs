@@ -51,17 +51,17 @@ impl WorkerHealth {
         workers.len() - 1
     }
 
-    /// Notes that a worker starts looking for work.
+    /// Records that a worker starts looking for work.
     pub fn begin(&self, worker: usize, now_us: u64) {
         self.workers.lock()[worker].busy_since_us = Some(now_us);
     }
 
-    /// Notes that a worker has finished its current work.
+    /// Records that a worker has finished its current work.
     pub fn end(&self, worker: usize) {
         self.workers.lock()[worker].busy_since_us = None;
     }
 
-    /// Notes a failure after which the worker retries.
+    /// Records a failure after which the worker retries.
     pub fn failed(&self, worker: usize, now_us: u64, error: &Error) {
         let failure = (now_us, error.again());
         self.workers.lock()[worker].failure = Some(failure);
@@ -77,12 +77,12 @@ impl WorkerHealth {
         found.map(|(_, error)| error.again())
     }
 
-    /// Notes that the thread of a worker has ended.
+    /// Records that the thread of a worker has ended.
     pub fn ended(&self, worker: usize) {
         self.workers.lock()[worker].is_running = false;
     }
 
-    /// Notes a finished piece of work, such as a table, a block, or some thousand index entries.
+    /// Records a finished piece of work, such as a table, a block, or some thousand index entries.
     pub fn advance(&self) {
         self.finished.fetch_add(1, Ordering::Relaxed);
     }
@@ -143,7 +143,7 @@ impl Worker {
 }
 
 impl Environment {
-    /// Blocks until `look` returns a value. `look` is called again after each progress of a worker, and must not wait
+    /// Blocks until `poll` returns a value. `poll` is called again after each progress of a worker, and must not wait
     /// for a worker itself. If the database has no worker threads, `work` is called to do the background work.
     ///
     /// `awaited` completes the phrase "a call waited for …" in error messages. Possible errors:

@@ -18,7 +18,7 @@ use crate::sorting::ColdSort;
 /// The comparison for one collection. It holds the columns of one stripe at a time.
 pub(in crate::shard) struct ColumnCheck<'v> {
     view: &'v View,
-    /// The files that were not begun, the first ones last.
+    /// The files that are not open yet, in descending order of their first leaf.
     waiting: Vec<Arc<ColumnFile>>,
     open: Vec<Open>,
     flaws: Vec<Flaw>,
@@ -149,7 +149,8 @@ fn first_differences(view: &View, columns: &[Open], leaves: &[StoredLeaf]) -> Ve
 }
 
 impl Open {
-    /// `has` compares a row with the values of a target in the document of `leaf`.
+    /// Whether the column matches `leaf`. `row_matches` compares a row with the values of a target in the leaf's
+    /// document.
     fn agrees(
         &self,
         view: &View,

@@ -1,6 +1,6 @@
-//! Which fields get columns by themselves. A field is wanted after two queries have read many records for it. It keeps its
-//! columns, also over restarts, until the budget is needed for fields that are in use. The fields of an import get what is
-//! left of the budget.
+//! Decides which fields get columns automatically. A field is a candidate after two queries have scanned many records
+//! for it. It keeps its columns, also over restarts, until the budget is needed for fields that are in use. The fields
+//! that a sample of an import suggests get the rest of the budget.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -9,13 +9,13 @@ use std::ops::Range;
 use crate::collection::query::Target;
 use crate::sorting::ColdSort;
 
-/// A field is wanted after so many long scans.
+/// A field is a candidate after this many long scans.
 const SCANS_MIN: u32 = 2;
 /// A scan is long if it reads `1 / LONG_SHARE` of a stripe.
 const LONG_SHARE: u64 = 4;
-/// The fields that get columns by themselves.
+/// The maximum number of fields that get columns automatically.
 pub(super) const FIELDS_MAX: usize = 32;
-/// The fields whose use is remembered.
+/// The maximum number of fields whose use is tracked.
 const REMEMBERED_MAX: usize = 4 * FIELDS_MAX;
 /// These columns may have `1 / BUDGET_SHARE` of the size of the documents, or of the ledger (see [`LeafBytes`]).
 const BUDGET_SHARE: f64 = 2.0;
@@ -25,9 +25,10 @@ const IDLE_US: u64 = 3_600_000_000;
 /// The average size of a leaf.
 #[derive(Clone, Copy)]
 pub(super) struct LeafBytes {
-    /// In the ledger. This limits the columns that an import makes as a guess.
+    /// The size in the ledger. This limits the columns that an import builds speculatively.
     pub stored: f64,
-    /// Its document without compression. Columns have none either, so one of long texts can be as large as the whole ledger.
+    /// The size of the uncompressed document. Columns are not compressed, so a column of long texts can be as large as
+    /// the whole ledger.
     pub document: f64,
 }
 
@@ -38,7 +39,7 @@ pub(super) struct Demand {
     /// The remembered fields. From `REMEMBERED_MAX` on, a new one replaces the least recently used
     /// one without files.
     fields: Vec<Used>,
-    /// The records that queries have read for wanted fields since the columns were last complete.
+    /// The number of records that queries have scanned for candidate fields since the columns were last complete.
     pub missed: u64,
     /// The first leaves of the stripes that cannot be read.
     pub damaged: Vec<u64>,
@@ -47,9 +48,10 @@ pub(super) struct Demand {
     /// Whether damage, an erasure or a repair has removed files. Closing then completes all columns
     /// too.
     pub has_lost_files: bool,
-    /// The fields that an erasure or a repair has left without files. They are offered again if the records still have them.
+    /// The fields that an erasure or a repair has left without files. They are suggested again if the records still
+    /// have them.
     pub lost_fields: BTreeSet<u64>,
-    /// The first leaf of an import, and whether the fields of its beginning were offered.
+    /// The first leaf of an import, and whether its beginning was sampled.
     import: Option<(u64, bool)>,
 }
 
@@ -59,16 +61,17 @@ struct Used {
     long_scans: u32,
     /// In monotonic microseconds. `None` if no query has used it.
     last_us: Option<u64>,
-    /// What its files needed for each leaf; 0 if it never had one.
+    /// The bytes per leaf in its files; 0 if it never had one.
     row_bytes: f64,
     has_files: bool,
-    /// Whether an import has offered it, and it has had no files since.
+    /// Whether an import has suggested it, and it has had no files since.
     is_offered: bool,
 }
 
 impl Demand {
-    /// Notes a query that needs `targets`, and has read `records` records for lack of columns. Returns whether a worker has
-    /// to look at the collection, whose stripes have `rows` leaves and whose ledger ends at `closed_seq`.
+    /// Records a query that needs `targets`, and has read `records` records for lack of columns. Returns whether the
+    /// collection must be queued for a worker. Its stripes have `rows` leaves, and its ledger ends at
+    /// `ledger_end_seq`.
     pub fn note(
         &mut self,
         targets: &[Target],
@@ -92,20 +95,20 @@ impl Demand {
         is_wanted && records > 0 && (is_long || self.is_worth(closed_seq % rows))
     }
 
-    /// Whether queries have lost as much time as it takes to make the columns of `rows` leaves again. So a collection that is
-    /// written and queried all the time spends at most half of this time on its last stripe.
+    /// Whether queries have lost as much time as it takes to make the columns of `rows` leaves again. So a collection
+    /// that is written and queried all the time spends at most half of this time on its last stripe.
     pub fn is_worth(&self, rows: u64) -> bool {
         self.missed >= rows
     }
 
-    /// Notes that an import begins at this leaf.
+    /// Records that an import begins at this leaf.
     pub fn note_import(&mut self, first_seq: u64) {
         self.has_import = true;
         self.import.get_or_insert((first_seq, false));
     }
 
-    /// The leaves of an import, if they are a long scan and most of the ledger. Returns them as soon as this is so, and once
-    /// more at the end.
+    /// The leaves of an import, if they are a long scan and most of the ledger. Returns them as soon as this is so,
+    /// and once more at the end.
     pub fn take_import(&mut self, end_seq: u64, rows: u64, is_end: bool) -> Option<Range<u64>> {
         let (first_seq, _) = self.import.take_if(|(first_seq, was_offered)| {
             (is_end || !*was_offered) && end_seq >= *first_seq + (*first_seq).max(rows / LONG_SHARE)
@@ -114,7 +117,7 @@ impl Demand {
         Some(first_seq..end_seq)
     }
 
-    /// Withdraws the offers, because their names may be erased.
+    /// Withdraws the suggested fields, because their names may be erased data.
     pub fn note_erasure(&mut self) {
         let id = |used: &Used| super::field_id(used.target.as_str());
         self.lost_fields.extend(self.fields.iter().filter(|used| used.is_offered).map(id));
@@ -127,7 +130,7 @@ impl Demand {
         targets.find(|target| super::field_id(target.as_str()) == field).cloned()
     }
 
-    /// Notes the fields that have files, each with their bytes for one leaf, and those that an import offers.
+    /// Records the fields that have files, each with their bytes per leaf, and those that an import suggests.
     pub fn note_files(&mut self, sizes: &[(Target, f64)], offered: &[Target]) {
         self.fields.iter_mut().for_each(|used| used.has_files = false);
         offered.iter().for_each(|target| self.entry(target).is_offered = true);
@@ -139,7 +142,7 @@ impl Demand {
         }
     }
 
-    /// The wanted fields that fit into the budget. Fields that have files keep them while they are in use.
+    /// Returns the candidates that fit into the budget. Fields that have files keep them while they are in use.
     /// Otherwise two large ones would replace each other for ever.
     pub fn chosen(
         &self,

@@ -24,7 +24,7 @@ const FILE_BYTES_MAX: usize = 16 << 20;
 /// Ends the name of a file. Releases that know only the first version ignore such a name, and delete the file.
 const VERSION: &str = "_2";
 
-/// The next place in the cache.
+/// Gives each file a unique key in the block cache.
 static PLACES: AtomicU64 = AtomicU64::new(0);
 
 /// The id of a field in the names of files. The name of a field could be too long, or contain any character.
@@ -42,9 +42,13 @@ pub struct ColumnFile {
     /// How many of them were erased before the file was made.
     pub erased: u64,
     is_first_version: bool,
+    /// Identifies the file in the block cache.
     place: u64,
+    /// The length of the file, cached at its first use.
     bytes: OnceLock<u64>,
+    /// Set by the first read that has validated the file.
     checked: OnceLock<Checked>,
+    /// Whether any record has a value, cached at its first use.
     has_values: OnceLock<bool>,
     /// The bytes of a file that exists only in memory.
     pub(super) unstored: Option<Bytes>,
@@ -121,13 +125,13 @@ impl ColumnFile {
         self.seqs.end - self.seqs.start
     }
 
-    /// The range of the values, if the file was read before and has only numbers or times. With `needs_all`, each record must
-    /// have one.
+    /// The range of the values, if the file was read before and has only numbers or times. With `needs_all`, each
+    /// record must have one.
     pub fn range(&self, needs_all: bool) -> Option<Numbers> {
         self.checked.get().filter(|checked| !needs_all || !checked.has_nulls)?.range
     }
 
-    /// Whether the file is known to leave some values to their records.
+    /// Whether the file is known to omit some values, which a query must then read from the records.
     pub fn has_others(&self) -> bool {
         self.checked.get().is_some_and(|checked| checked.has_others)
     }
@@ -173,8 +177,8 @@ impl ColumnFile {
         with_body(self.header(collection).encode(), &body)
     }
 
-    /// Reads and checks the file. Returns `None` if it has been deleted, or if it was made from leaves that the ledger does
-    /// not have. That is so after a power loss in a database that does not sync.
+    /// Reads and checks the file. Returns `None` if it has been deleted, or if it was made from leaves that the ledger
+    /// does not have. That is so after a power loss in a database that does not sync.
     pub fn read(&self, collection: &OpenCollection) -> Result<Option<Content>> {
         let path = collection.column_path(self);
         let Some(bytes) = self.load(collection, &path)? else { return Ok(None) };

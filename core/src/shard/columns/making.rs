@@ -1,6 +1,6 @@
-//! Making column files. One step chooses the fields, deletes the files of all others, and makes the missing files of one
-//! stripe, in one pass over its leaves. The newest stripes come first, because most questions concern them. During an import
-//! and while the database is closed, a step makes several passes at once, each on its own thread.
+//! Builds column files. One step chooses the fields, deletes the files of all others, and builds the missing files of
+//! one stripe, in one pass over its leaves. The newest stripes come first, because most queries concern them. During
+//! an import and during shutdown, a step runs several passes at once, each on its own thread.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -29,7 +29,7 @@ use crate::shard::state::View;
 
 /// The bytes that the different values of a column may have for each row.
 const ROW_VALUE_BYTES: usize = 64;
-/// Columns are only made while the disk has room for so many full logs. They must not be what fills it.
+/// Columns are built only while the disk has free space for this many full WALs, so that they never fill it.
 const FREE_LOGS_MIN: u64 = 4;
 
 /// What a column contains: the values of a field, or with `None` those of [`REPLACES`].
@@ -59,8 +59,8 @@ impl OpenCollection {
 }
 
 impl View {
-    /// Returns whether another step is needed. While the database is closed, only named fields get files, except after an
-    /// import, an erasure or a repair.
+    /// Runs one step, and returns whether another one is needed. During shutdown, only named fields get files, except
+    /// after an import, an erasure or a repair.
     pub(in crate::shard) fn make_columns(
         &self,
         env: &Environment,
@@ -100,7 +100,7 @@ impl View {
         let workers = Workers::of(&env.host).at_most(if is_urgent { usize::MAX } else { 1 });
         let mut passes =
             collection.next_passes(&wanted, is_closing, fields_max, workers.count())?;
-        // At the end, writes need no more memory.
+        // During shutdown, writes need no more memory.
         let mut fields_left = if is_closing { 2 * fields_max } else { fields_max };
         passes.retain(|(_, fields)| {
             let fits = fields.len() <= fields_left;

@@ -1,6 +1,6 @@
-//! The column files of a collection. Like tables and indexes, they are derived from the ledger. Unlike these, they are never
-//! needed: a query scans whatever they do not cover. So no manifest and no log entry names them, each node makes its own,
-//! and deleting one is always safe.
+//! The column files of a collection. Like tables and indexes, they are derived from the ledger. Unlike these, they are
+//! never needed: a query scans whatever they do not cover. So no manifest and no log entry names them, each node makes
+//! its own, and deleting one is always safe.
 //!
 //! ```text
 //!   query scans ──▶ demand ──▶ queue ──▶ table worker ──▶ columns/FIELD_FIRST_ROWS_ERASED_2.col ──▶ cache ──▶ query
@@ -77,7 +77,8 @@ pub struct Columns {
     cache_id: u64,
     /// `None` until the folder was listed.
     files: Mutex<Option<Files>>,
-    /// Held while files are made or deleted. So a file that was begun before an erasure cannot appear after its removal.
+    /// Held while files are made or deleted. So a file that was begun before an erasure cannot appear after its
+    /// removal.
     turn: Mutex<()>,
     /// Queries and imports record their fields here, and the worker chooses columns from them. It
     /// is locked after `turn`.
@@ -134,7 +135,7 @@ impl Columns {
         demand.has_import || demand.has_lost_files
     }
 
-    /// Notes that the collection has a folder of columns.
+    /// Records that the collection has a folder of columns.
     pub(super) fn note_folder(&self) {
         self.has_folder.store(true, Ordering::Relaxed);
     }
@@ -185,8 +186,9 @@ impl OpenCollection {
         Ok(known.insert(files).clone())
     }
 
-    /// Returns the column of a file, from the cache if possible. Returns `None` if the file has been deleted, is damaged, or
-    /// does not belong to this state of the ledger. Damage is noted for health reports, and a worker makes the file again.
+    /// Returns the column of a file, from the cache if possible. Returns `None` if the file has been deleted, is
+    /// damaged, or does not belong to this state of the ledger. Damage is recorded for health reports, and a worker
+    /// makes the file again.
     pub fn column(&self, file: &Arc<ColumnFile>) -> Result<Option<Column>> {
         if !self.knows_erasures_of(file) {
             return Ok(None);
@@ -222,7 +224,8 @@ impl OpenCollection {
         self.columns.work.queue.add(self.id, true);
     }
 
-    /// Notes that a query had to read `records` records or index entries, because columns for `targets` were missing.
+    /// Records that a query had to read `records` records or index entries, because columns for `targets` were
+    /// missing.
     pub(in crate::shard) fn ask_for_columns(&self, targets: &[Target], records: u64) {
         let work = &self.columns.work;
         let closed_seq = self.ledger.position().end_seq;
@@ -232,14 +235,14 @@ impl OpenCollection {
         }
     }
 
-    /// Notes that an import begins. If it writes most of the collection, its usual fields get columns.
+    /// Records that an import begins. If it writes most of the collection, its usual fields get columns.
     pub(crate) fn note_import(&self) {
         let end_seq = self.ledger.position().end_seq;
         self.columns.demand.lock().note_import(end_seq);
     }
 
-    /// The ids of the fields whose names may be on the disk: those that the `settings` name, and those for which a record has a
-    /// value. Any other name may be erased data, such as an address that is a key in an object.
+    /// The ids of the fields whose names may be on the disk: those that the `settings` name, and those for which a
+    /// record has a value. Any other name may be erased data, such as an address that is a key in an object.
     fn storable_fields(&self, settings: &Settings) -> Result<Vec<u64>> {
         let choice = ColumnChoice::parse(settings.columns.as_deref())?;
         let named = choice.named().iter().map(Target::as_str);
@@ -255,7 +258,8 @@ impl OpenCollection {
         Ok(storable)
     }
 
-    /// Deletes the column files that may contain values or names of erased records. The deletion is durable when this returns.
+    /// Deletes the column files that may contain values or names of erased records. The deletion is durable when this
+    /// returns.
     pub(in crate::shard) fn remove_erased_columns(&self, settings: &Settings) -> Result<()> {
         let _turn = self.columns.turn.lock();
         self.columns.has_strays.store(true, Ordering::Release);
@@ -281,8 +285,8 @@ impl OpenCollection {
         self.keep_columns(|_| false)
     }
 
-    /// Deletes everything in the folder, except for the files that are wanted and have seen all erasures. The caller has the
-    /// turn.
+    /// Deletes everything in the folder, except for the files that `should_keep` accepts and that reflect all
+    /// erasures. The caller holds `build_lock`.
     fn keep_columns(&self, is_wanted: impl Fn(&ColumnFile) -> bool) -> Result<()> {
         let columns = &self.columns;
         let erasures = self.erasures_for_table();
@@ -328,7 +332,7 @@ impl OpenCollection {
         if !strays.is_empty() {
             work.cache.forget(&[self.columns.cache_id]);
         }
-        // Also without strays: a power loss could bring back a file that was deleted earlier.
+        // Sync even without orphans, because a power loss could bring back a file that was deleted earlier.
         vfs.sync_dir(&dir).during("sync folder", &dir)
     }
 }

@@ -1,4 +1,5 @@
-//! The fields that get columns after an import, before a query has asked for them. A command that only reads cannot make any.
+//! Samples imported records to choose fields for columns before any query needs them. A read-only process cannot build
+//! columns later.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -10,16 +11,17 @@ use crate::error::Result;
 use crate::shard::state::View;
 use crate::sorting::ColdSort;
 
-/// The places that are examined, at equal distances, and the records at each.
+/// The number of evenly spaced positions that are sampled.
 const SAMPLE_PLACES: u64 = 40;
+// The number of records that are read at each position.
 const SAMPLE_RECORDS: u64 = 5;
 /// A larger document is not examined, because its values could fill the memory.
 const DOCUMENT_BYTES_MAX: usize = 64 << 10;
-/// A field must be in one of so many records. Rarer names are often values, such as the keys of a map.
+/// A field must be in one of this many records. Rarer names are often values, such as the keys of a map.
 const RECORDS_PER_FIELD: usize = 10;
 /// Longer texts are rarely compared as a whole.
 const TEXT_BYTES_MAX: usize = 200;
-/// A text with so many spaces is a sentence. Its column would be a copy of the documents, unless it repeats.
+/// A text with this many spaces is a sentence. Its column would be a copy of the documents, unless it repeats.
 const SENTENCE_SPACES: usize = 3;
 
 impl View {
@@ -59,7 +61,7 @@ impl View {
             }
         }
         let mut fields: Vec<_> = counts.into_iter().collect();
-        // The tables of keys find the key.
+        // The key needs no column, because the primary tables index it.
         let key = self.descriptor.settings.key_field.as_ref();
         fields.retain(|(path, count)| count * RECORDS_PER_FIELD >= records && Some(path) != key);
         fields.cold_sort_by_key(|(_, count)| std::cmp::Reverse(*count));

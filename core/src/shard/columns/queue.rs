@@ -11,13 +11,13 @@ use crate::shard::background::paced::PacedQueue;
 use crate::shard::environment::{Signal, Tuning};
 use crate::table::BlockCache;
 
-/// A rest takes this many times as long as the work before it.
+/// A pause takes this many times as long as the work before it.
 const REST_FACTOR: u64 = 24;
 /// The memory for each row of a column that is being made.
 pub(super) const ROW_MEMORY_BYTES: u64 = 128;
 /// The columns that are being made may use `1 / MEMORY_SHARE` of the memory budget.
 pub(super) const MEMORY_SHARE: u64 = 4;
-/// A stripe has one row for so many bytes of a ledger segment. Tests make both small.
+/// A stripe has one row for this many bytes of a ledger segment. Tests make both small.
 const SEGMENT_BYTES_PER_ROW: u64 = 128;
 const ROWS_MIN: u64 = 16;
 

@@ -25,7 +25,7 @@ use crate::shard::state::View;
 /// An administrative operation in progress, with the write permit under which it is evaluated.
 pub struct Act<'a> {
     pub(in crate::shard) shard: &'a Shard,
-    /// `None` while the operation waits for the archive.
+    /// Excludes other administrative operations. `None` while this one waits for the archive.
     turn: RefCell<Option<MutexGuard<'a, ()>>>,
     pub(in crate::shard) permit: Permit,
     actor: Actor,
@@ -39,14 +39,16 @@ impl<'a> Act<'a> {
         Ok(Act { shard, permit: shard.permit()?, turn: Some(turn).into(), actor: None })
     }
 
-    /// [`Act::begin`] for the first change of a call. Fails if the call was cancelled, because a later one may have overtaken it.
+    /// [`Act::begin`] for the first change of a call. Fails if the call was cancelled, because a later one may have
+    /// overtaken it.
     pub fn requested(shard: &'a Shard, actor: &Actor) -> Result<Self> {
         let act = Act::begin(shard)?.by(actor);
         suspension::check_wanted().map(|()| act)
     }
 
-    /// Begins a change of tokens, roles or tenants, when no other such change is running. It does not wait for operations
-    /// on collections, because checking a schema or purging documents can take long. Their records have other keys.
+    /// Begins a change of tokens, roles or tenants, when no other such change is running. It does not wait for
+    /// operations on collections, because checking a schema or purging documents can take long. Their records have
+    /// other keys.
     pub fn begin_access(shard: &'a Shard) -> Result<Self> {
         let turn = wait_for(&shard.access_admin);
         Ok(Act { shard, permit: shard.permit()?, turn: Some(turn).into(), actor: None })
@@ -58,8 +60,9 @@ impl<'a> Act<'a> {
         Ok(Some(Act { shard, permit: shard.permit()?, turn: Some(turn).into(), actor: None }))
     }
 
-    /// Runs `read` on a live collection. If it needs the archive, other operations run meanwhile, and it is repeated if one of
-    /// them has changed the descriptor. Returns the result and its view, or `None` if the collection is not live.
+    /// Runs `read` on a live collection. If it needs the archive, other operations run meanwhile, and it is repeated
+    /// if one of them has changed the descriptor. Returns the result and its view, or `None` if the collection is not
+    /// live.
     pub(in crate::shard) fn read_collection<T>(
         &self,
         id: CollectionId,

@@ -60,8 +60,8 @@ impl Shard {
         self.apply_all(&mut commit_state, state, vec![Staged::of(entry, request, log_end)], false)
     }
 
-    /// Applies `entries` to `state` and publishes the result. If `counted`, each entry has its own log index, starting
-    /// after `state.applied`. Otherwise all entries belong to the index `state.applied`.
+    /// Applies `entries` to `state` and publishes the result. If `advances_index`, each entry has its own log index,
+    /// starting after `state.applied`. Otherwise all entries belong to the index `state.applied`.
     pub(in crate::shard) fn apply_all(
         &self,
         commit_state: &mut CommitState,
@@ -175,6 +175,7 @@ impl Shard {
         let memtable = tables.memtables().first().expect("a set begins with a memtable");
         let indexes = collection.indexes.load();
         let now_us = self.env.host.clock.monotonic_us();
+        // Update the counters, and apply erasures.
         let mut changes_erasures = false;
         let mut has_erased = false;
         for slot in &part.slots {
@@ -195,6 +196,7 @@ impl Shard {
         if changes_erasures {
             self.apply_erasures(&collection, &part, payload)?;
         }
+        // Add the keys to the memtables.
         let entries = part.slots.iter().zip(part.first_seq..).filter_map(|(slot, seq)| {
             let key = slot.key(payload).filter(|_| slot.kind == LeafKind::Record)?;
             Some((key, collection.rank(slot.revision(payload), seq), seq))
@@ -203,6 +205,7 @@ impl Shard {
         if !indexes.is_empty() {
             index_part(&indexes, &mut part, payload)?;
         }
+        // Keep the records in memory until their block is in the ledger.
         if progress.next_seq == progress.unsealed_first {
             progress.unsealed_since_us = now_us;
             self.sealer.note_pending(&self.env, state, id, now_us);
@@ -218,6 +221,7 @@ impl Shard {
         let of_indexes: u64 = indexes.iter().map(|index| index.memtable_bytes()).sum();
         collection.count_memtable(&self.env, memtable.bytes() + of_indexes);
         let pending = collection.pending.push(pending);
+        // Extend the view that readers get with the next snapshot.
         let view = state.collections.get_mut(&id).expect("looked up above");
         view.end_seq = progress.next_seq;
         view.keys = progress.keys;
@@ -294,7 +298,8 @@ impl Shard {
         Ok(())
     }
 
-    /// Applies the collection descriptors, the directory and the level of the cluster among the records of the system collection.
+    /// Applies the collection descriptors, the directory and the feature level among the records of the system
+    /// collection.
     fn apply_descriptors(&self, state: &mut ShardState, part: &PendingPart) -> Result<()> {
         for (slot, seq) in part.part.slots.iter().zip(part.part.first_seq..) {
             let key = slot.key(&part.payload).filter(|_| slot.kind == LeafKind::Record);
@@ -313,8 +318,8 @@ impl Shard {
         Ok(())
     }
 
-    /// Registers a new collection, or the new descriptor of a known one. If a restart point names the collection, it is
-    /// loaded from disk.
+    /// Registers a new collection, or the new descriptor of a known one. If a restart point names the collection, it
+    /// is loaded from disk.
     pub(in crate::shard) fn apply_descriptor(
         &self,
         state: &mut ShardState,
@@ -333,6 +338,7 @@ impl Shard {
         {
             return Ok(());
         }
+        // Update the background jobs that depend on the status.
         let descriptor = Arc::new(descriptor);
         let before = state.collections.get(&id).map(|view| view.descriptor.status);
         self.purges.note_dropped(before == Some(Status::Dropped), status == Status::Dropped);
@@ -342,6 +348,7 @@ impl Shard {
         let expires = Descriptor::awaits_expiry;
         let had_expiring = state.collections.get(&id).is_some_and(|view| expires(&view.descriptor));
         self.expiring.note(had_expiring, expires(&descriptor));
+        // Update an open collection, or open a new one.
         let old = state.collections.get(&id).map(|view| view.descriptor.clone());
         match state.collections.get_mut(&id) {
             Some(view) => {
@@ -428,15 +435,15 @@ impl Shard {
                 self.tables.forget(collection.id, index.clone());
             }
         }
-        // Before the new list, by which writers notice the change.
+        // This precedes the store of the new list, by which writers detect the change.
         apply_maps(&next, descriptor)?;
         collection.indexes.store(Arc::new(next));
         Ok(())
     }
 }
 
-/// Hides the records of a part that arrive from another group without their documents. Their block then gets only their
-/// commitments. The leaves that have erased them arrive later.
+/// Hides the records of a part that arrive from another group without their documents. Their block then gets only
+/// their commitments. The leaves that have erased them arrive later.
 #[cold]
 fn hide_erased(collection: &OpenCollection, part: &Part) {
     let erased = part.slots.iter().zip(part.first_seq..).filter(|(slot, _)| slot.is_erased());

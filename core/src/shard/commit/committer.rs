@@ -59,7 +59,7 @@ pub enum Work {
     TwoPhase(Request),
     /// Log these checkpoints before they are signed.
     Sign(Vec<(CollectionId, Signed)>),
-    /// Log these entries with the times that they already have.
+    /// Log these entries of a moving collection, with the times that they already have.
     Carry(Carried),
 }
 
@@ -141,7 +141,7 @@ impl Committer {
         self.commit_state.lock()
     }
 
-    /// Returns the size of the log as last noted, in bytes, without locking the commit state.
+    /// Returns the cached size of the log, in bytes, without locking the commit state.
     pub(in crate::shard) fn log_bytes(&self) -> u64 {
         self.log_bytes.load(Ordering::Relaxed)
     }
@@ -162,8 +162,8 @@ impl Shard {
     pub fn commit(&self, work: Work) -> Result<Committed> {
         let ticket = Ticket::of(work);
         let role = self.committer.queue.lock().add(std::slice::from_ref(&ticket), self.gathers());
-        // A server runs a limited number of calls. Those that wait for a permit would miss the next sync. Large writes keep
-        // their permits, which limit their memory.
+        // A server runs a limited number of calls. Those that wait for a permit would miss the next sync. Large writes
+        // keep their permits, which limit their memory.
         if matches!(role, Role::Follow) && ticket.is_small() {
             supervision::rest();
         }
@@ -181,7 +181,7 @@ impl Shard {
         tickets.iter().map(|ticket| self.outcome(ticket, Role::Follow)).collect()
     }
 
-    /// Waits for the result of a ticket. Commits groups meanwhile if this is the caller's turn.
+    /// Waits for the result of a ticket. Commits groups meanwhile if the caller gets the role of the committer.
     fn outcome(&self, ticket: &Ticket, mut role: Role) -> Result<Committed> {
         loop {
             let leads = match role {
@@ -238,8 +238,8 @@ impl Shard {
     }
 
     /// Disables all writes after a panic of the committer, and releases its role. The writers of `group` and all
-    /// waiting writers get the error. None of them gets the role, because the next ticket may belong to the thread that
-    /// panicked, which does not wait for it any more.
+    /// waiting writers get the error. None of them gets the role, because the next ticket may belong to the thread
+    /// that panicked, which does not wait for it any more.
     fn refuse_waiting(&self, group: &[Arc<Ticket>]) {
         self.env.poison_after_panic();
         let refusal = self.env.check_healthy().expect_err("writes were just disabled");
@@ -275,8 +275,8 @@ impl Shard {
     }
 
     /// Lets other threads run until the expected writers wait, or until no more arrive. The writers of the last group
-    /// have just been woken. Without this pause they would miss the next group, and on a busy processor all groups would
-    /// stay half empty. Returns false if another writer has completed the group and commits it.
+    /// have just been woken. Without this pause they would miss the next group, and on a busy processor all groups
+    /// would stay half empty. Returns false if another writer has completed the group and commits it.
     fn gather(&self, group: u64) -> bool {
         let queue = || self.committer.queue.lock();
         let Some(expected) = queue().awaited(group) else { return false };
@@ -321,8 +321,8 @@ impl Shard {
         Ok(committed)
     }
 
-    /// Numbers the entries of a group and writes them to the buffer of the log, or to the stage if replicas have to
-    /// agree.
+    /// Numbers the entries of a group and writes them to the buffer of the WAL. In a cluster, the stage keeps them for
+    /// the Raft proposal.
     pub(in crate::shard) fn stage_group(
         &self,
         commit_state: &mut CommitState,
@@ -341,7 +341,8 @@ impl Shard {
         let mut stage = Stage::new(commit_state, works.len(), time_us);
         let mut committed = Vec::with_capacity(works.len());
         for work in works {
-            // Staging fails only if the log is already unusable. The contents of its buffer must never be written then.
+            // Staging fails only if the log is already unusable. The contents of its buffer must never be written
+            // then.
             let staged = self.stage(commit_state, &mut stage, work);
             committed.push(staged.inspect_err(|error| self.env.poison(error))?);
         }

@@ -67,7 +67,8 @@ pub(in crate::shard) fn apply_version(payload: &[u8]) -> u8 {
     if is_erasing(payload) { 2 } else { 1 }
 }
 
-/// Returns an entry with only the records, seals or checkpoints of one reserved collection. Returns `None` if it has none.
+/// Returns an entry with only the records, seals or checkpoints of one reserved collection. Returns `None` if it has
+/// none.
 pub(in crate::shard) fn part_of(payload: &Bytes, id: CollectionId) -> Result<Option<Bytes>> {
     let mut reader = Reader { bytes: payload, at: 0 };
     Ok(match reader.get()? {

@@ -1,5 +1,6 @@
-//! Reports whether a call has written something. In a cluster this proves that the node was the leader during the call,
-//! because the other nodes have agreed. So everything that the call has read was up to date at some moment of the call.
+//! Reports whether a call has written something. In a cluster this proves that the node was the leader during the
+//! call, because the other nodes have agreed. So everything that the call has read was up to date at some moment of
+//! the call.
 
 use std::cell::Cell;
 
@@ -10,7 +11,8 @@ thread_local! {
     static LAST: Cell<Option<Permit>> = const { Cell::new(None) };
 }
 
-/// Runs `act`. Also returns the permit of the last write that this thread has committed meanwhile, for itself or others.
+/// Runs `call`. Also returns the permit of the last write that this thread has committed meanwhile, for itself or
+/// others.
 pub fn during<T>(act: impl FnOnce() -> T) -> (T, Option<Permit>) {
     let before = LAST.take();
     let done = act();
@@ -19,7 +21,7 @@ pub fn during<T>(act: impl FnOnce() -> T) -> (T, Option<Permit>) {
     (done, last)
 }
 
-/// Notes a write that was committed with `permit`.
+/// Records a write that was committed with `permit`.
 pub(in crate::shard) fn note(permit: Permit) {
     LAST.set(Some(permit));
 }

@@ -4,12 +4,12 @@
 //! The request id is stored in the log frame of the write itself, so write and result are always both present or both
 //! absent. Applying the entry stores the result, and restart points contain all stored results.
 //!
-//! A transaction over several shards is committed before its records are visible. From then on, a repeated request waits
-//! for them (`two_phase`).
+//! A transaction over several shards is committed before its records are visible. From then on, a repeated request
+//! waits for them (`two_phase`).
 //!
-//! A client sends its requests on one or more lanes (`api/request.rs`). One result is stored per lane. It expires after
-//! a time given by the client, measured by commit times. At most `REQUESTS_MAX` results are stored; beyond that, an
-//! old one is removed.
+//! A client sends its requests on one or more request slots (`api/request.rs`). One result is stored per request slot.
+//! It expires after a time given by the client, measured by commit times. At most `REQUESTS_MAX` results are stored;
+//! beyond that, an old one is removed.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -28,14 +28,15 @@ use crate::shard::Shard;
 use crate::shard::commit::entry::Batch;
 use crate::shard::two_phase::TxnId;
 
-/// The error for a request whose id another request had.
+/// Returns the error for a request that reuses the id of a different request.
 pub fn id_reused(remark: &str) -> Error {
     Error::because(Reason::RequestIdReused, format!("another request had this name; {remark}"))
 }
 
 /// Replaces the hash of a request whose documents were erased. Then any request with the same id gets its result.
 const FORGOTTEN: u64 = 0;
-/// Clients keep the results of their lanes for less than this time, and results with a name for longer.
+/// Results of automatically numbered requests expire within this time. Those with an id from the caller are kept
+/// longer.
 const SHORT_KEEP_US: i64 = 2 * 3600 * 1_000_000;
 /// Encoded size of a request id in a log frame.
 pub(in crate::shard) const MARK_BYTES: usize = 36;
@@ -43,9 +44,9 @@ pub(in crate::shard) const MARK_BYTES: usize = 36;
 /// A request id with a hash of the request's contents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mark {
-    /// Lane of the client.
+    /// Identifies a sequence of numbered requests of one client, of which one is in flight at a time.
     pub lane: [u8; 16],
-    /// Number of the request on its lane.
+    /// Number of the request on its request slot.
     pub number: u64,
     /// Hash of the request's contents.
     pub digest: u64,
@@ -71,10 +72,10 @@ impl Mark {
         Field::take(&mut &bytes[..])
     }
 
-    /// Executes the request with this id. If it was executed before, calls `again` with the stored result.
-    /// Otherwise calls `act`, which has to commit a batch with this id. Waits up to `wait_ms` while another request is in
-    /// progress on the lane, then fails with `conflict`. Errors are not stored, so a repeated request is executed again
-    /// after an error.
+    /// Executes the request with this id. If it was executed before, calls `on_duplicate` with the stored result.
+    /// Otherwise calls `execute`, which has to commit a batch with this id. Waits up to `wait_ms` while another
+    /// request is in progress on the request slot, then fails with `conflict`. Errors are not stored, so a repeated
+    /// request is executed again after an error.
     pub fn once<T>(
         &self,
         shard: &Shard,
@@ -89,8 +90,8 @@ impl Mark {
         }
     }
 
-    /// Returns the stored result of the request. If its transaction is committed but not visible yet, waits until it is, and
-    /// fails with `lock_timeout` if that takes too long.
+    /// Returns the stored result of the request. If its transaction is committed but not visible yet, waits until it
+    /// is, and fails with `lock_timeout` if that takes too long.
     pub fn answer(&self, shard: &Shard) -> Result<Option<Answer>> {
         let state = shard.snapshot();
         let Some(answer) = state.requests.find(self)? else { return Ok(None) };
@@ -113,8 +114,9 @@ impl Mark {
         Ok(state.requests.find(self)?.cloned())
     }
 
-    /// Reserves the lane of a request that was not executed before and is not in progress. The caller must keep the
-    /// reservation until the request is committed. Returns `None` in all other cases; use [`Mark::once`] then.
+    /// Reserves the request slot of a request that was not executed before and is not in progress. The caller must
+    /// keep the reservation until the request is committed. Returns `None` in all other cases; use [`Mark::once`]
+    /// then.
     pub fn first_time<'s>(&self, shard: &'s Shard) -> Option<Turn<'s>> {
         let turn = shard.requests.try_take(self.lane)?;
         matches!(shard.snapshot().requests.find(self), Ok(None)).then_some(turn)
@@ -124,7 +126,7 @@ impl Mark {
 /// The stored result of a request: the positions of its records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// Number of the request on its lane.
+    /// Number of the request on its request slot.
     pub number: u64,
     /// Hash of the request's contents.
     pub digest: u64,
@@ -138,16 +140,18 @@ pub struct Answer {
     pub parts: Arc<[(CollectionId, u64, u32)]>,
 }
 
-/// The stored results.
+/// The stored results of idempotent requests.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Requests {
+    /// The newest result of each request slot.
     answers: HashMap<[u8; 16], Answer>,
+    /// The expiry time and the request slot of each result.
     by_end: OrdSet<(i64, [u8; 16])>,
 }
 
 impl Requests {
-    /// Returns the stored result of this request, if there is one. Fails with `invalid_argument` if another request had
-    /// the same id, or if the lane has a newer request.
+    /// Returns the stored result of this request, if there is one. Fails with `invalid_argument` if another request
+    /// had the same id, or if the request slot has a newer request.
     pub fn find(&self, mark: &Mark) -> Result<Option<&Answer>> {
         let Some(answer) = self.answers.get(&mark.lane) else { return Ok(None) };
         if answer.number > mark.number {
@@ -171,8 +175,8 @@ impl Requests {
         self.store(mark, batch.time_us, batch.txn, parts.collect());
     }
 
-    /// Like [`Requests::note`], for a transaction that was prepared. Meanwhile a collection may have arrived from another group,
-    /// with its part of the same result.
+    /// Like [`Requests::note`], for a transaction that was prepared. Meanwhile a collection may have arrived from
+    /// another group, with its part of the same result.
     pub(in crate::shard) fn note_prepared(&mut self, mark: &Mark, batch: &Batch) {
         let known = self.answers.get(&mark.lane).filter(|known| !known.parts.is_empty()).cloned();
         self.note(mark, batch);
@@ -181,7 +185,7 @@ impl Requests {
         }
     }
 
-    /// Notes that the transaction `txn` of a request is committed. [`Requests::note`] adds its records when they are
+    /// Records that the transaction `txn` of a request is committed. [`Requests::note`] adds its records when they are
     /// visible.
     pub(in crate::shard) fn note_committing(&mut self, mark: &Mark, txn: TxnId, time_us: i64) {
         // A restart point can contain results of later entries.
@@ -222,7 +226,8 @@ impl Requests {
         candidates.min_by_key(|(_, lane)| self.answers.get(lane).map(|it| it.time_us)).copied()
     }
 
-    /// Removes the hashes of requests that wrote some of these records of a collection. Returns whether there were any.
+    /// Removes the hashes of requests that wrote some of these records of a collection. Returns whether there were
+    /// any.
     pub(in crate::shard) fn forget(
         &mut self,
         collection: CollectionId,
@@ -242,7 +247,7 @@ impl Requests {
         !lanes.is_empty()
     }
 
-    /// Stores a result. It replaces an older one of the same lane.
+    /// Stores a result. It replaces an older one of the same request slot.
     pub(in crate::shard) fn insert(&mut self, lane: [u8; 16], answer: Answer) {
         let older = self.answers.get(&lane);
         if older.is_some_and(|older| older.number > answer.number) {
@@ -277,7 +282,7 @@ impl Requests {
         let own = self.answers.get(&lane).filter(is_same).unwrap_or(answer);
         let parts = own.parts.iter().filter(|part| !answer.parts.contains(part));
         let parts = parts.chain(&*answer.parts).copied().collect();
-        // The client has received the time of the home, which is the earliest one.
+        // The client has received the time of the primary, which is the earliest one.
         let time_us = own.time_us.min(answer.time_us);
         let digest = if own.digest == FORGOTTEN { FORGOTTEN } else { answer.digest };
         self.insert(lane, Answer { parts, time_us, digest, ..answer.clone() });
@@ -324,16 +329,16 @@ impl Field for Requests {
     }
 }
 
-/// The lanes on which a request is in progress.
+/// The request slots on which a request is in progress.
 #[derive(Debug, Default)]
 pub struct Turns {
-    /// A lane is in this set for as long as its `Turn` exists.
+    /// A request slot is in this set for as long as its `Turn` exists.
     busy: Mutex<HashSet<[u8; 16]>>,
-    /// Wakes all waiting requests whenever any lane is released.
+    /// Wakes all waiting requests whenever any request slot is released.
     freed: Condvar,
 }
 
-/// Exclusive use of a lane. Dropping it releases the lane.
+/// Exclusive use of a request slot. Dropping it releases the request slot.
 pub struct Turn<'a> {
     turns: &'a Turns,
     lane: [u8; 16],

@@ -94,11 +94,11 @@ pub(in crate::shard) struct Stage {
     pub two_phase: Arc<TwoPhase>,
     /// Requests whose transactions over several shards the group commits.
     claimed: Vec<Mark>,
-    /// Whether something outside this shard depends on the group, such as a signed checkpoint. The group is then synced
-    /// in mode `interval` too.
+    /// Whether something outside this shard depends on the group, such as a signed checkpoint. The group is then
+    /// synced in mode `interval` too.
     pub built_on: bool,
-    /// Whether the group orders an erasure. Removing documents from files cannot be undone, so the group is synced in every
-    /// mode. Otherwise a power loss could leave a record without a document, and no leaf that says why.
+    /// Whether the group orders an erasure. Removing documents from files cannot be undone, so the group is synced in
+    /// every mode. Otherwise a power loss could leave a record without a document, and no leaf that says why.
     pub erases: bool,
 }
 
@@ -149,7 +149,7 @@ impl Stage {
         }
     }
 
-    /// Notes that the group commits the transaction of a request. Fails if another call has executed the request.
+    /// Records that the group commits the transaction of a request. Fails if another call has executed the request.
     pub fn claim_request(&mut self, commit_state: &CommitState, mark: Mark) -> Result<()> {
         self.check_request(commit_state, &mark)?;
         // Coordinators run on several nodes, so a write of the same request can be in this group.
@@ -164,7 +164,7 @@ impl Stage {
         Ok(())
     }
 
-    /// Notes the time of a staged entry. Later entries get the same time or a later one.
+    /// Records the time of a staged entry. Later entries get the same time or a later one.
     pub fn note_time(&mut self, time_us: i64) {
         self.last_us = self.last_us.max(time_us);
         self.time_us = self.time_us.max(time_us);
@@ -353,7 +353,8 @@ impl Shard {
         (first_seqs, full)
     }
 
-    /// Ends the current blocks of these collections. A block ends only between two entries, never within a transaction.
+    /// Ends the current blocks of these collections. A block ends only between two entries, never within a
+    /// transaction.
     pub(in crate::shard) fn stage_seals(
         &self,
         commit_state: &mut CommitState,

@@ -1,5 +1,4 @@
-//! The commit state: the journal that entries are written to, and the state after the last applied
-//! entry.
+//! The commit state: the log that entries are written to, and the state after the last applied entry.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -43,7 +42,7 @@ pub struct CommitState {
 }
 
 impl CommitState {
-    /// Creates the commit state of a shard whose published state is `state`. It has no journal yet.
+    /// Creates the commit state of a shard whose published state is `state`. It has no log yet.
     pub(in crate::shard) fn new(state: Arc<ShardState>, trail: Option<Trail>) -> Self {
         CommitState {
             journal: Journal::Closed,
@@ -65,7 +64,7 @@ impl CommitState {
         if let Journal::Own(log) = &mut self.journal { Some(log) } else { None }
     }
 
-    /// Closes the journal, so that nothing can be logged any more. Returns the shard's own log, if it has one.
+    /// Closes the backend, so that nothing can be logged any more. Returns the shard's WAL, if it has one.
     pub fn take_log(&mut self) -> Option<LogWriter> {
         match std::mem::take(&mut self.journal) {
             Journal::Own(log) => Some(*log),
@@ -73,7 +72,8 @@ impl CommitState {
         }
     }
 
-    /// Notes an applied entry of the replicated log, the epoch after it, and the new members if the entry changes them.
+    /// Records an applied entry of the replicated log, the epoch after it, and the new members if the entry changes
+    /// them.
     pub(in crate::shard) fn note(
         &mut self,
         position: LogPosition,
@@ -86,20 +86,21 @@ impl CommitState {
     }
 
     /// Returns the replica's state as of the entry at `applied`. The ledgers may contain effects of entries up to
-    /// `seen`. Returns `None` if the database is not replicated.
+    /// `last_applied`. Returns `None` if the database is not replicated.
     pub(in crate::shard) fn member_at(&mut self, applied: u64, seen: u64) -> Option<Member> {
         self.trail.as_mut().map(|trail| trail.advance(applied, seen))
     }
 
-    /// Notes that the entry at `index` is in log segment `generation`.
+    /// Records that the entry at `index` is in log segment `generation`.
     pub(in crate::shard) fn note_generation(&mut self, generation: u64, index: u64) {
         if self.generations.back().is_none_or(|(newest, _)| *newest < generation) {
             self.generations.push_back((generation, index));
         }
     }
 
-    /// Notes that the entries after the last applied one are in the current segment of the shard's own log. Call this
-    /// only when they are written: if the disk has no space for a new segment, smaller entries can follow in the old one.
+    /// Records that the entries after the last applied one are in the current segment of the shard's own log. Call
+    /// this only when they are written: if the disk has no space for a new segment, smaller entries can follow in the
+    /// old one.
     pub(in crate::shard) fn note_segment(&mut self) {
         if let Some(generation) = self.log().map(LogWriter::current_generation) {
             self.note_generation(generation, self.state.applied + 1);

@@ -1,5 +1,5 @@
-//! Back-pressure. A writer waits, before it takes locks, while too much background work is pending. This limits memory,
-//! log size and number of tables, however fast records arrive.
+//! Back-pressure. A writer waits, before it takes locks, while too much background work is pending. This limits
+//! memory, log size and number of tables, however fast records arrive.
 //!
 //! Tables that are not merged yet slow writers down gradually. Up to `level0_slow_tables` of them there is no delay.
 //! With each further table, writers pause longer per byte written. At `level0_stop_tables` they wait until there are
@@ -16,8 +16,8 @@ use crate::shard::environment::Environment;
 use crate::shard::open_collection::OpenCollection;
 use crate::table::Pressure;
 
-/// Delays a write of `bytes` to `collections` until background work has caught up enough. Fails if one of them has a damaged
-/// ledger to which nothing can be added.
+/// Delays a write of `bytes` to `collections` until background work has caught up enough. Fails if one of them has a
+/// damaged ledger to which nothing can be added.
 pub fn throttle<'c>(
     shard: &Shard,
     collections: impl Iterator<Item = &'c OpenCollection> + Clone,
@@ -109,7 +109,7 @@ fn wait_for_background<'c>(
     }
     let look = || {
         // Only records in blocks leave memory. Writes that had passed the throttle may have added others since the
-        // last look.
+        // last check.
         if over_budget(shard) && shard.sealer.is_idle() {
             shard.seal_all()?;
         }

@@ -8,8 +8,8 @@ use crate::host::sync::{Condvar, Mutex};
 use crate::shard::commit::committer::{Committed, Work};
 use crate::shard::replica::epoch::Permit;
 
-/// A group of this size does not wait for more callers. Writing and syncing it takes much longer than the sync that the
-/// others would share.
+/// A group of this size does not wait for more callers. Writing and syncing it takes much longer than the sync that
+/// the others would share.
 const SMALL_GROUP_BYTES: usize = 64 << 10;
 
 /// Message to a waiting caller.
@@ -105,8 +105,8 @@ pub(in crate::shard) struct Queue {
 
 impl Queue {
     /// Adds callers. If they complete the group, they have to commit it at once: they are running, but the thread that
-    /// waits for them may have no processor. With `gathers`, the first caller waits until as many as in the last group
-    /// have arrived.
+    /// waits for them may have no processor. With `waits_for_writers`, the first caller waits until as many as in the
+    /// last group have arrived.
     pub fn add(&mut self, tickets: &[Arc<Ticket>], gathers: bool) -> Role {
         if tickets.is_empty() {
             return Role::Follow;
@@ -120,8 +120,8 @@ impl Queue {
         first.map_or(Role::Follow, Role::Gather)
     }
 
-    /// Gives the role of the committer to a collector, also if a caller has it who still waits for others. If a group is in
-    /// progress, returns the ticket with which the collector has to wait.
+    /// Gives the role of the committer to a collector, also if a caller has it who still waits for others. If a group
+    /// is in progress, returns the ticket with which the collector has to wait.
     pub fn add_collector(&mut self) -> Option<Arc<Ticket>> {
         if !self.led || self.awaited > 0 {
             self.led = true;
@@ -143,9 +143,9 @@ impl Queue {
         self.group
     }
 
-    /// Begins to collect the next group after the last one is committed, and before its callers get their results. These
-    /// are likely to call again at once, and then wait together with those that have arrived meanwhile. Without them, two
-    /// halves of the callers would take turns, and each sync would serve one half.
+    /// Begins to collect the next group after the last one is committed, and before its callers get their results.
+    /// These are likely to call again at once, and then wait together with those that have arrived meanwhile. Without
+    /// them, two halves of the callers would take turns, and each sync would serve one half.
     pub fn open_next(&mut self, gathers: bool) -> u64 {
         self.open(gathers, self.waiting.len() + self.last_group)
     }

@@ -1,5 +1,6 @@
-//! The kinds of files that are derived from the ledger of a collection. Each kind implements [`DerivedFiles`] and is listed in
-//! [`KINDS`]. Background work, erasures, purges, repairs and verification go through this list, and so does `tests.rs`.
+//! The kinds of files that are derived from the ledger of a collection. Each kind implements [`DerivedFiles`] and is
+//! listed in [`KINDS`]. Background work, erasures, purges, repairs and verification go through this list, and so does
+//! `tests.rs`.
 //!
 //! | kind | made by | an erasure | damage |
 //! |---|---|---|---|
@@ -8,8 +9,8 @@
 //! | columns | their queue | deletes them | deleted, and made again |
 //! | maps | their queue | writes them again | deleted, and made again |
 //!
-//! A kind with a queue is *optional*: no write needs its files. So its faults never disable writes. They are noted as damage of its
-//! folder, which health checks report.
+//! A kind with a queue is *optional*: no write needs its files. So its faults never disable writes. They are recorded
+//! as damage of its folder, which health checks report.
 
 mod columns;
 mod maps;
@@ -38,11 +39,11 @@ use crate::shard::state::View;
 pub(in crate::shard) use tables::Tables;
 pub(in crate::shard) use tiles::Tiles;
 
-/// All kinds, in the order in which they are rebuilt and erased. They are deleted in the opposite order, because the manifest of
-/// the tables shows that a purge is complete.
+/// All kinds, in the order in which they are rebuilt and erased. They are deleted in the opposite order, because the
+/// manifest of the tables shows that a purge is complete.
 pub(crate) const KINDS: &[&dyn DerivedFiles] = &[&Tiles, &Tables, &columns::Columns, &maps::Maps];
 
-/// Checking so many leaves takes longer than the start of a thread.
+/// Checking this many leaves takes longer than the start of a thread.
 const PIECE_LEAVES: usize = 200;
 
 /// One kind of derived files.
@@ -60,10 +61,10 @@ pub(crate) trait DerivedFiles {
         None
     }
 
-    /// Notes a new block with the leaves `seqs`.
+    /// Records a new block with the leaves `seqs`.
     fn note_block(&self, _env: &Environment, _view: &View, _seqs: Range<u64>) {}
 
-    /// Notes a descriptor that is about to be published.
+    /// Records a descriptor that is about to be published.
     fn note_descriptor(
         &self,
         _env: &Environment,
@@ -78,12 +79,12 @@ pub(crate) trait DerivedFiles {
         Ok(false)
     }
 
-    /// [`DerivedFiles::make`] while the database is closed. `None` if the files can wait for the next opening.
+    /// [`DerivedFiles::make`] during shutdown. `None` if the files can wait for the next opening.
     fn make_at_close(&self, _env: &Environment, _view: &View) -> Option<Result<bool>> {
         None
     }
 
-    /// Removes all data of the erased records `due`, durably. Returns false if this has to wait for other work.
+    /// Removes all data of the erased records `erased`, durably. Returns false if this has to wait for other work.
     fn erase(
         &self,
         shard: &Shard,
@@ -95,7 +96,8 @@ pub(crate) trait DerivedFiles {
     /// Deletes all files with data of records, durably.
     fn clear(&self, shard: &Shard, collection: &OpenCollection) -> Result<()>;
 
-    /// Rebuilds the `damaged` files, or deletes them if they are optional. Returns false if this has to wait for other work.
+    /// Rebuilds the `damaged` files, or deletes them if they are optional. Returns false if this has to wait for other
+    /// work.
     fn discard(
         &self,
         shard: &Shard,
@@ -104,7 +106,8 @@ pub(crate) trait DerivedFiles {
         cancel: &dyn Cancel,
     ) -> Result<bool>;
 
-    /// Begins to compare the files with the ledger. `None` if `database/verify` has its own check, which adds figures to the report.
+    /// Begins to compare the files with the ledger. `None` if `database/verify` has its own check, which adds stats to
+    /// the report.
     fn check<'v>(&self, view: &'v View) -> Result<Option<Box<dyn Check + 'v>>>;
 }
 
@@ -140,8 +143,8 @@ pub(in crate::shard) fn queues(env: &Environment) -> impl Iterator<Item = &Paced
     KINDS.iter().filter_map(|kind| kind.queue(env))
 }
 
-/// Runs one step of making optional files. Returns false if none is due. Only one table worker does this at a time, so the other
-/// one is free for flushes.
+/// Runs one step of making optional files. Returns false if none is due. Only one table worker does this at a time, so
+/// the other one is free for flushes.
 pub(in crate::shard) fn make_one(shard: &Shard, scope: Scope, cancel: &dyn Cancel) -> bool {
     let Some(_turn) = shard.optional_turn.try_take(scope) else { return false };
     let env = &*shard.env;
@@ -154,7 +157,7 @@ pub(in crate::shard) fn make_one(shard: &Shard, scope: Scope, cancel: &dyn Cance
         kind.queue(env).is_some_and(|queue| queue.run(|id| scope.takes_id(shard, id), step))
     });
     if has_worked {
-        // The sealer learns when the rest ends.
+        // Wake the sealer, which sets the timer for the end of the pause.
         env.work.notify();
         env.progress.notify();
     }
@@ -175,7 +178,8 @@ pub(crate) fn make_at_close(shard: &Shard, deadline_us: u64) {
     }
 }
 
-/// Notes the result of a step, and returns whether another one is needed. After an error, the next block or query asks again.
+/// Records the result of a step, and returns whether another one is needed. After an error, the next block or query
+/// queues the collection again.
 fn note_made(
     env: &Environment,
     kind: &dyn DerivedFiles,
@@ -188,7 +192,7 @@ fn note_made(
             env.pool.damages().repaired(|file| file == folder);
             return has_more;
         }
-        // Health checks report a full disk and an archive that is away by themselves.
+        // Health checks already report a full disk and an unreachable archive.
         Err(error)
             if matches!(error.code(), Code::StorageFull | Code::Closed | Code::Unavailable) => {}
         Err(error) => drop(note_fault(env, kind, collection, &error)),
@@ -196,7 +200,7 @@ fn note_made(
     false
 }
 
-/// Notes a fault of optional files as damage of their folder, and returns this damage.
+/// Records a fault of optional files as damage of their folder, and returns this damage.
 fn note_fault(
     env: &Environment,
     kind: &dyn DerivedFiles,
@@ -221,7 +225,8 @@ pub(in crate::shard) fn contained<T>(
     })
 }
 
-/// Removes the data of the erased records `due` from all derived files. Returns false if this has to wait for other work.
+/// Removes the data of the erased records `erased` from all derived files. Returns false if this has to wait for other
+/// work.
 pub(in crate::shard) fn erase(
     shard: &Shard,
     view: &View,

@@ -17,15 +17,15 @@ impl OpenCollection {
         let erasure = Erasure::from_document(&Document::from_canonical(body)?, seq)?;
         // A table worker waits for this lock, so it cannot miss an erasure that a new block already contains.
         let mut removals = self.removals.lock();
-        // In this order: a restart point that is made at the same time must not name this erasure as complete.
+        // The order matters, because a concurrent restart point must not name this erasure as complete.
         self.ledger.hide(&erasure.positions);
         removals.push_back((seq, erasure.positions.clone()));
         self.note_erasure(seq, &erasure);
         Ok(())
     }
 
-    /// Returns the erasures that a new table has to leave out: at least those of records whose documents are missing in
-    /// the ledger. Nothing could find the entries of such a record later.
+    /// Returns the erasures that a new table has to leave out: at least those of records whose documents are missing
+    /// in the ledger. Nothing could find the entries of such a record later.
     pub(crate) fn erasures_for_table(&self) -> Arc<Erasures> {
         let _no_erasure_begins = self.removals.lock();
         self.erasures.load_full()
@@ -49,7 +49,7 @@ impl OpenCollection {
         self.removals.lock().push_back((seq, positions));
     }
 
-    /// Notes a new revision of a key whose previous one is at `prev_seq`.
+    /// Records a new revision of a key whose previous one is at `prev_seq`.
     pub(in crate::shard) fn note_revision(&self, prev_seq: u64) {
         let erasures = self.erasures.load();
         if erasures.contains(prev_seq) {
@@ -86,7 +86,8 @@ impl OpenCollection {
         Ok(())
     }
 
-    /// Applies a leaf of the ledger while the collection is loaded, as [`OpenCollection::erase`] and [`OpenCollection::note_revision`] do.
+    /// Applies a leaf of the ledger while the collection is loaded, as [`OpenCollection::erase`] and
+    /// [`OpenCollection::note_revision`] do.
     pub(in crate::shard) fn load_leaf(&self, leaf: &StoredLeaf, removed_seq: u64) -> Result<()> {
         match (leaf.kind, leaf.prev_seq) {
             (LeafKind::Erasure, _) => {

@@ -1,11 +1,11 @@
-//! Erasing records that are older than the maximum age of their collection (`retention.rs`). The leader does this once an
-//! hour, in steps, and logs each step like any other erasure.
+//! Erasing records that are older than the maximum age of their collection (`retention.rs`). The leader does this once
+//! an hour, in steps, and logs each step like any other erasure.
 //!
-//! A step looks for expired records while others write. Writers of the collection wait only while the erasure is logged.
-//! Between two steps, the thread does its other work.
+//! A step looks for expired records while others write. Writers of the collection wait only while the erasure is
+//! logged. Between two steps, the thread does its other work.
 //!
-//! Expired records are erased without the locks of their keys, because there can be millions. A transaction that has read
-//! one of them may find it erased when it reads it again.
+//! Expired records are erased without the locks of their keys, because there can be millions. A transaction that has
+//! read one of them may find it erased when it reads it again.
 
 use crate::collection::CollectionId;
 use crate::error::{Code, Result};
@@ -26,7 +26,7 @@ use crate::shard::trace::Destroyed;
 /// Leaves that one step examines.
 const LEAVES_AT_ONCE: u64 = 20_000;
 
-/// Collections whose records expire.
+/// The state of the job that erases expired records.
 #[derive(Default)]
 pub(in crate::shard) struct Expiring {
     /// The number of collections whose records expire. It is updated when a descriptor is applied.
@@ -45,7 +45,7 @@ impl Expiring {
         }
     }
 
-    /// Whether there are any.
+    /// Whether any collection has records that expire.
     pub fn is_any(&self) -> bool {
         self.count.load(Ordering::Acquire) > 0
     }
@@ -60,8 +60,8 @@ impl Expiring {
         *self.last.lock() = None;
     }
 
-    /// Erases expired records of one collection, unless a hold covers them. Returns false at the end of a round through all
-    /// collections.
+    /// Erases expired records of one collection, unless a hold covers them. Returns false at the end of a round
+    /// through all collections.
     pub fn erase_some(&self, act: &Act<'_>) -> Result<bool> {
         let state = act.shard.snapshot();
         let last = *self.last.lock();
@@ -173,8 +173,8 @@ impl Expired {
         Ok(found)
     }
 
-    /// The number of keys that have no readable newest revision after the erasure. `view` is the view in which the records
-    /// were found, and `now` the current one.
+    /// The number of keys that have no readable newest revision after the erasure. `view` is the view in which the
+    /// records were found, and `current` the newest one.
     fn keys(&self, view: &View, now: &View) -> Result<u64> {
         let mut keys = self.newest.len() as u64;
         if !view.descriptor.settings.revisions {
@@ -193,7 +193,8 @@ impl Expired {
     }
 }
 
-/// Erases the next expired records of a collection from `from_seq` on. Returns where to continue, or `None` at the end.
+/// Erases the next expired records of a collection from `from_seq` on. Returns where to continue, or `None` at the
+/// end.
 fn erase_expired_of(act: &Act<'_>, id: CollectionId, from_seq: u64) -> Result<Option<u64>> {
     let shard = act.shard;
     let Some(times) = shard.clock().trusted_times() else { return Ok(None) };
@@ -211,7 +212,7 @@ fn erase_expired_of(act: &Act<'_>, id: CollectionId, from_seq: u64) -> Result<Op
     let state = shard.snapshot();
     let Some(now) = state.live(id) else { return Ok(None) };
     if state.two_phase.prepared_in(id).is_some() {
-        // Its records may become the newest revisions at any time. They do not hold the gate.
+        // Its records may become the newest revisions at any time. They do not hold the collection lock.
         return Ok(None);
     }
     let erased = collection.erasures.load_full();

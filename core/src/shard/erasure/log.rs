@@ -1,5 +1,5 @@
-//! Removing erased documents from the log. A purge deletes documents from ledgers and tables. The log still contains the
-//! entries that wrote them: in its segments, in old segments that are kept for reuse, and in the unused part of a
+//! Removing erased documents from the log. A purge deletes documents from ledgers and tables. The log still contains
+//! the entries that wrote them: in its segments, in old segments that are kept for reuse, and in the unused part of a
 //! reused one.
 //!
 //! `LogCleaner::erase_log` takes these steps:
@@ -8,12 +8,12 @@
 //! 3. Delete the earlier segments, oldest first.
 //!
 //! No file records that this is under way. The entry that orders an erasure follows the documents in the log, and
-//! segments are deleted in order. So after a crash, a log that still contains erased documents also contains this entry.
-//! The next opening finds it (`orders_erasure`) and repeats the steps.
+//! segments are deleted in order. So after a crash, a log that still contains erased documents also contains this
+//! entry. The next opening finds it (`orders_erasure`) and repeats the steps.
 //!
 //! The nodes of a cluster share one log, and each of them keeps entries that others may need. So a node deletes its
-//! segments in the background, as soon as no other node lacks their entries. After a time limit it deletes them anyway. The
-//! node that lacks them then has to copy the ledgers.
+//! segments in the background, as soon as no other node lacks their entries. After a time limit it deletes them
+//! anyway. The node that lacks them then has to copy the ledgers.
 
 use std::collections::VecDeque;
 
@@ -34,9 +34,9 @@ const LOOK_AGAIN_US: u64 = 250_000;
 
 /// The state of the removal of erased documents from the log.
 pub(crate) struct LogCleaner {
-    /// How often it was noted that the log may contain erased documents.
+    /// The number of requests to clean the log, because it may contain erased documents.
     noted: AtomicU64,
-    /// How many of these notes came before the beginning of a removal that has succeeded.
+    /// How many of these requests came before the beginning of a removal that has succeeded.
     handled: AtomicU64,
     /// Held by the thread that removes them.
     turn: Mutex<()>,
@@ -93,7 +93,8 @@ pub(crate) fn orders_erasure(payload: &Bytes, system: CollectionId) -> Result<bo
 }
 
 impl LogCleaner {
-    /// Notes that the log may contain erased documents. They are removed when the opening has ended, or by the sealer.
+    /// Records that the log may contain erased documents. They are removed when the opening has ended, or by the
+    /// sealer.
     pub fn note_due(&self) {
         self.noted.fetch_add(1, Ordering::AcqRel);
     }
@@ -107,7 +108,8 @@ impl LogCleaner {
         self.is_due() || !self.agreed.lock().is_empty()
     }
 
-    /// Returns since when a removal from the log is under way, in monotonic microseconds. `now_us` if one is about to begin.
+    /// Returns since when a removal from the log is under way, in monotonic microseconds. `now_us` if one is about to
+    /// begin.
     pub(in crate::shard) fn waiting_since_us(&self, now_us: u64) -> Option<u64> {
         let due_us = self.is_due().then_some(now_us);
         self.agreed.lock().front().map(|oldest| oldest.begun_us).or(due_us)
@@ -117,8 +119,8 @@ impl LogCleaner {
         self.wait_us.store(wait_us, Ordering::Relaxed);
     }
 
-    /// Notes that another node is copying the ledgers of this one. It needs all entries since the beginning of its copy, so
-    /// the time limit begins again. Otherwise a copy that takes longer than the limit might never succeed.
+    /// Records that another node is copying the ledgers of this one. It needs all entries since the beginning of its
+    /// copy, so the time limit begins again. Otherwise a copy that takes longer than the limit might never succeed.
     #[cfg(feature = "cluster")]
     pub fn note_copying(&self, now_us: u64) {
         self.copied_us.store(now_us, Ordering::Relaxed);
@@ -139,7 +141,7 @@ impl LogCleaner {
     }
 
     fn erase_now(&self, shard: &Shard) -> Result<bool> {
-        // Later notes may concern entries of the new segment.
+        // Later requests may concern entries of the new segment.
         let noted = self.noted.load(Ordering::Acquire);
         let agreement = shard.committer.lock_state().agreement();
         if let Some(agreement) = agreement {
@@ -153,6 +155,7 @@ impl LogCleaner {
             shard.env.work.notify();
             return Ok(false);
         }
+        // Begin a new WAL file, and make a restart point that frees all earlier ones.
         let first_kept = {
             let mut commit_state = shard.committer.lock_state();
             commit_state.begin_log_file().inspect_err(|error| {
@@ -172,8 +175,8 @@ impl LogCleaner {
         Ok(oldest >= first_kept)
     }
 
-    /// Removes erased documents that `LogCleaner::erase_log` could not remove. Returns when to call this again, in monotonic
-    /// microseconds.
+    /// Removes erased documents that `LogCleaner::erase_log` could not remove. Returns when to call this again, in
+    /// monotonic microseconds.
     pub fn continue_erasure(&self, shard: &Shard) -> Result<Option<u64>> {
         if self.is_due()
             && let Some(_turn) = self.turn.try_lock()
@@ -185,7 +188,7 @@ impl LogCleaner {
         }
         let Some(agreement) = shard.committer.lock_state().agreement() else { return Ok(None) };
         let last = {
-            // No removal begins under this lock, so the answer concerns all of them.
+            // No removal begins under this lock, so the result applies to all of them.
             let mut agreed = self.agreed.lock();
             if agreement.has_erased()? {
                 agreed.clear();
@@ -210,7 +213,8 @@ impl LogCleaner {
         Ok(Some(shard.env.host.clock.monotonic_us() + LOOK_AGAIN_US))
     }
 
-    /// Returns the last entry of the newest removal whose time limit is over, and forgets the earlier ones, which it includes.
+    /// Returns the last entry of the newest removal whose time limit is over, and forgets the earlier ones, which it
+    /// includes.
     fn overdue(&self, agreed: &mut VecDeque<AgreedRemoval>, now_us: u64) -> Option<u64> {
         let wait_us = self.wait_us.load(Ordering::Relaxed);
         let copied_us = self.copied_us.load(Ordering::Relaxed);

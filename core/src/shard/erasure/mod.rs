@@ -1,5 +1,5 @@
-//! Making documents disappear: the rules that protect or expire records, and the removal of erased documents and purged
-//! collections from ledgers, tables and the log.
+//! Making documents disappear: the rules that protect or expire records, and the removal of erased documents and
+//! purged collections from ledgers, tables and the log.
 
 mod applied;
 pub(crate) mod expiry;

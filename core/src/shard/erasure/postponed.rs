@@ -1,10 +1,10 @@
-//! Erasures that a retention rule or a legal hold has postponed. Each request is a leaf of the collection's log, with the
-//! positions of the records and the reason. It contains neither the subject nor keys. The hourly round of expiry
+//! Erasures that a retention rule or a legal hold has postponed. Each request is a leaf of the collection's log, with
+//! the positions of the records and the reason. It contains neither the subject nor keys. The hourly round of expiry
 //! (`expiry.rs`) erases each record as soon as no rule protects it.
 //!
-//! The descriptor names the newest request, and each request names the one before it. So a request adds a constant
-//! number of bytes to the system collection, and it moves, is replicated and is backed up with its collection. When all
-//! records are erased, the descriptor names no request any more.
+//! The descriptor names the newest request, and each request ids the one before it. So a request adds a constant
+//! number of bytes to the system collection, and it moves, is replicated and is backed up with its collection. When
+//! all records are erased, the descriptor names no request any more.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -99,7 +99,7 @@ pub fn postponed_positions(view: &View) -> Result<Positions> {
 pub fn postpone(act: &Act<'_>, view: &View, mut positions: Positions, reason: &str) -> Result<()> {
     let state = act.shard.snapshot();
     let view = state.view_of(&view.collection, &view.descriptor.name)?;
-    // They can be archived. `act` excludes new ones.
+    // Read the requests before taking the collection lock, because they can be archived. `act` excludes new ones.
     let requests = open_requests(view)?;
     let _gate = view.collection.gate.read();
     for request in requests.iter().filter(|request| request.reason == reason) {
@@ -164,8 +164,8 @@ pub fn erase_due(act: &Act<'_>, id: CollectionId) -> Result<()> {
     }
 }
 
-/// The number of records whose erasure was postponed, and which no rule of `view` protects at the time `now_us`. Leaves
-/// out those that expire at this time anyway.
+/// The number of records whose erasure was postponed, and which no rule of `view` protects at the time `now_us`.
+/// Leaves out those that expire at this time anyway.
 pub fn count_due(view: &View, shard: &Shard, now_us: i64) -> Result<u64> {
     let positions = postponed_positions(view)?;
     if positions.is_empty() {

@@ -59,7 +59,7 @@ impl Purges {
         }
     }
 
-    /// Notes that the replicas have agreed to purge a collection. Each replica deletes its own files.
+    /// Records that the replicas have agreed to purge a collection. Each replica deletes its own files.
     pub(in crate::shard) fn note_agreed(&self, shard: &Shard, id: CollectionId) {
         if shard.is_replica() && !shard.opening.is_running() {
             self.agreed.lock().push(id);
@@ -80,11 +80,11 @@ impl Purges {
         Ok(())
     }
 
-    /// Purges collections whose retention is over, and erases expired records. Begins with this once an hour, and erases a
-    /// limited number of records in each call. Returns when to call this again, in monotonic microseconds, or `None` if no
-    /// collection waits for it.
+    /// Purges collections whose retention is over, and erases expired records. Begins with this once an hour, and
+    /// erases a limited number of records in each call. Returns when to call this again, in monotonic microseconds, or
+    /// `None` if no collection waits for it.
     pub fn purge_due(&self, shard: &Shard, scope: Scope) -> Result<Option<u64>> {
-        // The oldest records are the first ones in the archive.
+        // The archive worker does this job, because expiry reads the oldest records, which are archived first.
         if scope == Scope::Local {
             return Ok(None);
         }
@@ -148,8 +148,8 @@ impl Purges {
         self.dropped.load(Ordering::Acquire) > 0 || shard.expiring.is_any()
     }
 
-    /// By how many milliseconds the expiry of records and purges are behind the machine's clock, because it is doubted.
-    /// 0 if no collection waits for them, and if the clocks of a cluster decide.
+    /// By how many milliseconds the expiry of records and purges are behind the machine's clock, because it is
+    /// distrusted. 0 if no collection waits for them, and if the clocks of a cluster decide.
     pub fn clock_doubt_ms(&self, shard: &Shard) -> u64 {
         let is_relevant = self.is_awaited(shard) && !shard.env.trusted.has_voters();
         let Some(times) = shard.clock().trusted_times().filter(|_| is_relevant) else { return 0 };
@@ -193,7 +193,7 @@ impl Purges {
     pub fn purge(&self, shard: &Shard, id: CollectionId) -> Result<()> {
         let collection = shard.collection(id)?;
         shard.make_restart_point()?;
-        // Only now, because the restart point waits until a replica has applied the whole entry.
+        // This holds only from here on, because the restart point waits until a replica has applied the whole entry.
         debug_assert!(collection.dropped.load(Ordering::Acquire), "a purge is logged first");
         let mut restart = shard.sealer.lock();
         let erased = collection.ledger.purge_bodies_with(&|| shard.env.workers.advance());

@@ -1,19 +1,20 @@
-//! Removing the documents of erased records from the files of this node. An erasure is decided once, as a leaf in the log
-//! of its collection. Every node then removes the documents on its own.
+//! Removing the documents of erased records from the files of this node. An erasure is decided once, as a leaf in the
+//! log of its collection. Every node then removes the documents on its own.
 //!
 //! ```text
 //!   leaf applied ──▶ readers find no document ──▶ tables of indexes ──▶ columns, maps ──▶ ledger ──▶ archive ──▶ log (`log.rs`)
 //! ```
 //!
-//! The order matters. The entries of a record in indexes follow from its document, so the ledger keeps the document until
-//! they are removed. Each step finds out itself what is left to do. So after a crash all of them run again: the restart
-//! point names the first erasure leaf whose documents may still be in files.
+//! The order matters. The entries of a record in indexes follow from its document, so the ledger keeps the document
+//! until they are removed. Each step finds out itself what is left to do. So after a crash all of them run again: the
+//! restart point names the first erasure leaf whose documents may still be in files.
 //!
-//! A new table of an index never gets entries of erased records (`background/flusher.rs`). So only tables that are older than the
-//! erasure have to be written again. If keys are personal, the same is true of the tables that map keys to records.
+//! A new table of an index never gets entries of erased records (`background/flusher.rs`). So only tables that are
+//! older than the erasure have to be written again. If keys are personal, the same is true of the tables that map keys
+//! to records.
 //!
-//! The files are rewritten a few seconds after an erasure, because others may follow: a ledger segment is written again for
-//! one document as for a thousand. Opening and closing do not wait for this time (`unremoved.rs`).
+//! The files are rewritten a few seconds after an erasure, because others may follow: a ledger segment is written
+//! again for one document as for a thousand. Opening and closing do not wait for this time (`unremoved.rs`).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -41,11 +42,13 @@ pub type Waiting = VecDeque<(u64, Positions)>;
 /// Collections with erased documents in their files.
 #[derive(Default)]
 pub(crate) struct Removals {
-    /// Each with the time from which the files can be rewritten, in monotonic microseconds.
+    /// The collections that are not due yet, each with the time from which its files can be rewritten, in monotonic
+    /// microseconds.
     later: Mutex<BTreeMap<CollectionId, u64>>,
-    /// Those that a table worker has to process now.
+    /// The collections that a table worker has to process now.
     ready: Mutex<BTreeSet<CollectionId>>,
-    /// All of them, each with the time since which it waits. This includes those that wait for the repair of a file.
+    /// When each collection began to wait, in monotonic microseconds. This includes those that wait for the repair of
+    /// a file.
     since_us: Mutex<BTreeMap<CollectionId, u64>>,
 }
 
@@ -65,7 +68,7 @@ impl Removals {
         self.later.lock().is_empty() && self.ready.lock().is_empty()
     }
 
-    /// Notes that files of a collection contain documents of erased records.
+    /// Records that files of a collection contain documents of erased records.
     pub fn note(&self, env: &Environment, id: CollectionId) {
         if !env.read_only {
             let now_us = env.host.clock.monotonic_us();
@@ -85,7 +88,7 @@ impl Removals {
         self.since_us.lock().values().copied().collect()
     }
 
-    /// Notes that the erasures which a removal has found at its beginning are complete. Later ones wait from now on.
+    /// Records that the erasures which a removal has found at its beginning are complete. Later ones wait from now on.
     fn note_done(&self, env: &Environment, collection: &OpenCollection) {
         let mut since_us = self.since_us.lock();
         match collection.removals.lock().is_empty() {
@@ -94,8 +97,8 @@ impl Removals {
         };
     }
 
-    /// Hands collections to the table workers whose files have to be rewritten now. Returns when to call this again, in
-    /// monotonic microseconds.
+    /// Hands collections to the table workers whose files have to be rewritten now. Returns when to call this again,
+    /// in monotonic microseconds.
     pub fn queue_due(&self, env: &Environment) -> Option<u64> {
         let now_us = env.host.clock.monotonic_us();
         let mut later = self.later.lock();
@@ -137,7 +140,7 @@ impl Removals {
     }
 }
 
-/// Whether a removal has to ask the archive. A move that was interrupted can leave objects of a local segment.
+/// Whether a removal has to access the archive. A move that was interrupted can leave objects of a local segment.
 fn may_have_objects(shard: &Shard, id: CollectionId) -> bool {
     let has_place = shard.env.archive.has_places();
     let has_objects = |collection: &OpenCollection| {
@@ -199,7 +202,7 @@ fn is_obstacle(shard: &Shard, error: &Error) -> bool {
     error.code() == Code::Corrupt || is_of_archive(shard, error)
 }
 
-/// Whether `error` of a removal says that the archive is away, or that this database does not own it.
+/// Whether `error` of a removal means that the archive is unreachable, or that this database does not own it.
 pub(super) fn is_of_archive(shard: &Shard, error: &Error) -> bool {
     shard.env.archive.has_caused(error) || error.code() == Code::PreconditionFailed
 }
@@ -211,7 +214,7 @@ pub(in crate::shard) fn remove_documents(
     cancel: &dyn Cancel,
 ) -> Result<Removed> {
     let removed = remove_from_files(shard, id, cancel);
-    // Damaged files and an archive that is away keep their documents, but the log must not.
+    // Damaged files and an unreachable archive keep their documents, but the log must not.
     if removed.as_ref().is_err_and(|error| is_obstacle(shard, error)) {
         shard.erasure.note_due();
     }
@@ -236,12 +239,13 @@ fn remove_from_files(shard: &Shard, id: CollectionId, cancel: &dyn Cancel) -> Re
         shard.removals.note_done(&shard.env, collection);
         return Ok(Removed::Nothing);
     };
+    // Clean the derived files before the ledger, because their entries are found through the documents.
     let local = match awaited {
         Some(_) => Ok(()),
         None if clean_derived(shard, view, &due, last, cancel)? => clean_ledger(shard, view, &due),
         None => return Ok(Removed::Later),
     };
-    // If a damaged file keeps some documents, they stay hidden. The archive loses its own nevertheless.
+    // If a damaged file keeps some documents, they stay hidden. The archive is cleaned nevertheless.
     let archived = match &local {
         Err(error) if error.code() != Code::Corrupt => Ok(false),
         _ => shard.archiver.erase(shard, view, &waiting, &due),
@@ -256,7 +260,7 @@ fn remove_from_files(shard: &Shard, id: CollectionId, cancel: &dyn Cancel) -> Re
     // A restart point that is being made has the state from before, with the hashes of requests. So it must not name
     // this removal as complete.
     drop(shard.sealer.lock());
-    // In this order, so that the removal never looks complete before the log is clean.
+    // Request this first, so that the removal never looks complete before the log is clean.
     shard.erasure.note_due();
     let done: Vec<_> = collection.removals.lock().drain(..waiting.len()).collect();
     debug_assert_eq!(done, waiting, "only the holder of the turn removes erasures from the list");
@@ -266,8 +270,8 @@ fn remove_from_files(shard: &Shard, id: CollectionId, cancel: &dyn Cancel) -> Re
     Ok(if has_more && !bug!("later_erasures_forgotten") { Removed::Later } else { Removed::All })
 }
 
-/// Removes the entries of the records `due`, of which `last` is the last one, from the derived files. Returns false if this has to
-/// wait for other work.
+/// Removes the entries of the records `due`, which end at `last_seq`, from the derived files. Returns false if this
+/// has to wait for other work.
 fn clean_derived(
     shard: &Shard,
     view: &View,

@@ -31,7 +31,8 @@ const OTHER_CLOCKS: &str = "the clock of this node shows a later time, but most 
 pub struct Retention<'v> {
     view: &'v View,
     now_us: i64,
-    /// The time of the machine's clock and what to do about it, if `now_us` can be earlier.
+    /// The machine's wall time and a hint for error messages, if the trusted `now_us` can be earlier than the wall
+    /// time.
     doubt: Option<(i64, &'static str)>,
     min_us: i64,
     holds: Vec<ActiveHold<'v>>,
@@ -163,8 +164,8 @@ impl<'v> Retention<'v> {
         Ok(None)
     }
 
-    /// The number of records that each legal hold protects, with all their revisions. Reads the whole collection if a hold
-    /// has a filter or covers everything.
+    /// The number of records that each legal hold protects, with all their revisions. Reads the whole collection if a
+    /// hold has a filter or covers everything.
     pub fn count_protected(&self) -> Result<Vec<u64>> {
         let collection = &self.view.collection;
         let mut counts = vec![0; self.holds.len()];
@@ -223,7 +224,7 @@ impl<'v> Retention<'v> {
         Ok(())
     }
 
-    /// What expires within the next `days` days.
+    /// Counts the records that expire within the next `days` days.
     pub fn due(&self, days: u64) -> Result<Due> {
         let max_days = self.view.descriptor.settings.retain_max_days;
         let mut due = Due::default();
@@ -275,7 +276,7 @@ impl<'v> Retention<'v> {
     }
 }
 
-/// What the retention rules of a collection will erase by themselves.
+/// The records that the retention rules of a collection will erase automatically within a period.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Due {
     /// The number of records that expire in the period.

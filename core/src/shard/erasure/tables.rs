@@ -19,7 +19,7 @@ use crate::table::{Job, Table};
 /// The index of a table, its level, and its number. Tables without an index map personal keys.
 type FoundTable = (Option<Arc<Index>>, u8, u32);
 
-/// Writes the tables again that contain entries of the records `due`: those of indexes, and those of personal keys.
+/// Writes the tables again that contain entries of the records `erased`: those of indexes, and those of personal keys.
 /// Returns false if this has to wait for other work.
 pub(in crate::shard) fn clean_tables(
     shard: &Shard,
@@ -40,7 +40,7 @@ pub(in crate::shard) fn clean_tables(
     loop {
         // If keys are lost, damaged tables cannot be rebuilt, and waiting for that would not end.
         collection.check_keys()?;
-        // Indexes may have been dropped since the last look.
+        // Indexes may have been dropped since the last iteration.
         let indexes = collection.indexes.load_full();
         let found = match tables_with(collection, &indexes, due, cancel) {
             // A table is damaged. It is rebuilt without the entries.
@@ -91,7 +91,7 @@ pub(in crate::shard) fn clean_tables(
     }
 }
 
-/// Finds the tables that contain entries of the records `due`, each with its level, and its index unless it maps
+/// Finds the tables that contain entries of the records `erased`, each with its level, and its index unless it maps
 /// personal keys.
 fn tables_with(
     collection: &OpenCollection,
@@ -103,7 +103,8 @@ fn tables_with(
     sets.push(collection.tables.load_full());
     let mut found = BTreeSet::new();
     let mut reader = collection.ledger.reader_of_hidden();
-    // Archived records whose documents cannot be read. Another replica may have removed them before this one has used them.
+    // Archived records whose documents cannot be read. Another replica may have removed them before this one has used
+    // them.
     let archived_end = collection.ledger.archived_end()?;
     let mut unknown = Positions::default();
     // Compute the keys of each record from its document, and look them up in all tables.

@@ -1,8 +1,8 @@
-//! Erased documents that are still in the files of this node: how many there are, and their removal when the database is
-//! opened and closed. `removal.rs` and `log.rs` do the work.
+//! Erased documents that are still in the files of this node: how many there are, and their removal when the database
+//! is opened and closed. `removal.rs` and `log.rs` do the work.
 //!
-//! Workers begin a removal some seconds after the erasure. A command ends earlier, so it would leave the documents to the
-//! next one, and that one too.
+//! Workers begin a removal some seconds after the erasure. A command ends earlier, so it would leave the documents to
+//! the next one, and that one too.
 
 use crate::collection::CollectionId;
 use crate::error::{Code, Result};
@@ -55,7 +55,8 @@ impl Shard {
         self.erasure.set_wait_us(u64::from(seconds) * 1_000_000);
     }
 
-    /// Whether no erased document of these collections is in a file of this shard, and none of any collection in its log.
+    /// Whether no erased document of these collections is in a file of this shard, and none of any collection in its
+    /// log.
     pub(crate) fn has_removed(&self, ids: &[CollectionId]) -> bool {
         let state = self.snapshot();
         let mut views = ids.iter().filter_map(|id| state.collections.get(id));
@@ -73,8 +74,8 @@ impl Shard {
 impl Removals {
     /// Completes all waiting removals on the caller's thread. No worker may run.
     ///
-    /// A damaged file, a full disk or an archive that is away must not prevent opening and closing. Then the removal keeps waiting, and `verify`
-    /// names it.
+    /// A damaged file, a full disk or an unreachable archive must not prevent opening and closing. Then the removal
+    /// keeps waiting, and `verify` reports it.
     pub(crate) fn complete(&self, shard: &Shard) -> Result<()> {
         if bug!("removal_left_waiting") {
             return Ok(());

@@ -12,8 +12,8 @@ fn options(disk: SimDisk, clock: &SimClock, seed: u64) -> Options {
     Options::new().host(Host::simulated(Arc::new(disk), clock.clone(), seed))
 }
 
-/// Creates a database whose collection "damaged" has some wrong bytes in the last leaf frame. The collection "other" has
-/// the same records. If they are in tables, the keys of the damaged block are known.
+/// Creates a database whose collection "damaged" has some wrong bytes in the last leaf frame. The collection "other"
+/// has the same records. If they are in tables, the keys of the damaged block are known.
 fn damaged(clock: &SimClock, are_in_tables: bool, wrong_bytes: u64) -> SimDisk {
     let disk = SimDisk::new();
     let db = options(disk.clone(), clock, 1).open("/db").unwrap();
@@ -72,7 +72,7 @@ fn if_the_newest_keys_of_a_collection_are_lost_only_this_one_is_read_only() {
         let other = db.collection("other");
         assert!(other.get("b").unwrap().is_some());
         assert!(damaged.get("a").unwrap().is_some(), "other blocks are readable");
-        // The key may be the lost one, so no answer would be certain.
+        // The key may be the lost one, so no result would be certain.
         let mut errors = vec![damaged.get("c").unwrap_err()];
         errors.extend(damaged.scan(..).into_iter().find_map(Result::err));
         if !is_reader {

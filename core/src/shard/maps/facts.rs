@@ -1,4 +1,5 @@
-//! Gathers the facts that answers carry next to their statement, and commits their leaf.
+//! Collects the facts about soft deletes, expiry and coverage that a completeness proof carries next to its map
+//! commitment, and commits them as a leaf.
 
 use super::StatementWriter;
 use crate::document::{Document, Timestamp, Value};
@@ -15,15 +16,16 @@ use crate::shard::state::View;
 #[derive(Debug, Default)]
 pub(super) struct Gathered {
     revisions: u64,
-    /// Each field that has marked ended records.
+    /// Each field that has ever marked soft-deleted records.
     ended: Vec<String>,
     has_had_expiry: bool,
     erasures: usize,
+    /// The number of expired records, and the commit time of the newest one.
     expired: Option<(u64, Timestamp)>,
 }
 
 impl Gathered {
-    /// Reads what is new, and returns the facts.
+    /// Reads the new descriptors and erasures, and returns the facts.
     pub fn update(
         &mut self,
         shard: &Shard,
@@ -32,7 +34,8 @@ impl Gathered {
     ) -> Result<LogFacts> {
         let settings = &view.descriptor.settings;
         self.has_had_expiry |= settings.retain_max_days > 0;
-        // Answers do not depend on these old leaves. Without them, expired records count as other erasures.
+        // Completeness proofs do not depend on these old leaves. Without them, expired records count as other
+        // erasures.
         for read in [self.read_descriptors(shard, view), self.read_erasures(view)] {
             match read {
                 Err(error) if error.code() == Code::Corrupt => {
@@ -89,7 +92,8 @@ impl Gathered {
 }
 
 impl StatementWriter<'_> {
-    /// Commits a leaf with `facts`, and returns its position. It needs the level of statements, whose programs skip it.
+    /// Commits a leaf with `facts`, and returns its position. It needs no newer feature level than map commitments,
+    /// because versions that do not know this leaf skip it.
     pub(super) fn commit_facts(
         &self,
         view: &View,
@@ -110,8 +114,8 @@ impl StatementWriter<'_> {
             .map(drop)
     }
 
-    /// Adds a leaf without facts, unless the log has one from `since_us` on. It proves that no record was written meanwhile. The
-    /// system collection has only records.
+    /// Adds a leaf without facts, unless the log has one from `since_us` on. It proves that no record was written
+    /// meanwhile. The system collection has only records.
     pub fn mark_time(&self, since_us: i64) -> Result<()> {
         let shard = self.shard;
         let view = self.asked;

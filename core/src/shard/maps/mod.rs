@@ -1,12 +1,14 @@
-//! The maps of a provable collection on this node: which run files it has, and which statements they can answer from.
+//! The maps of a provable collection on this node. A *map* is a sorted Merkle tree for completeness proofs. It is
+//! stored as *runs*, each for a range of leaves. A *map commitment* (a `Statement`) is the leaf with the roots of the
+//! maps.
 //!
 //! ```text
 //!   blocks ──▶ table worker ──▶ full runs (`schedule.rs`) ──┬──▶ statement, on request (`stating.rs`) ──▶ answers
 //!                        the leaves after them ──▶ tail ────┘
 //! ```
 //!
-//! Writers hash nothing. Every replica builds full runs, and only the leader makes tails and statements. An erasure ends the use
-//! of all earlier statements, because their runs have its entries.
+//! Writers hash nothing. Every replica builds full runs, and only the leader makes tails and commitments. An erasure
+//! ends the use of all earlier commitments, because their runs have its entries.
 
 mod facts;
 mod schedule;
@@ -33,18 +35,17 @@ pub use schedule::MapProgress;
 pub(in crate::shard) use schedule::RunBuilder;
 pub(crate) use stating::StatementWriter;
 
-/// The ending of the empty file that names a statement whose runs are kept.
+/// The suffix of the empty file that names a commitment whose runs are kept.
 const MARKER: &str = ".statement";
-/// A statement is kept for so long after its last use, for cursors and for witnesses.
+/// A commitment is kept for so long after its last use, for cursors and for witnesses.
 const KEPT_US: u64 = 60_000_000;
-/// So many leaves before the end of a statement are searched for its facts after the opening.
+/// This many leaves before the end of a commitment are searched for its facts after the opening.
 const FACTS_DISTANCE_MAX: u64 = 256;
 
 /// The maps of one collection. The locks are taken in the order of the fields.
 #[derive(Debug)]
 pub struct Maps {
-    /// Held while a statement is made. It has the time until which earlier ones count for the rate, in monotonic microseconds,
-    /// and the facts for the next one.
+    /// Held while a commitment is made. It guards the rate limit, and the facts for the next commitment.
     stating: Mutex<(u64, facts::Gathered)>,
     /// Held while full runs are built.
     building: Mutex<()>,
@@ -59,12 +60,12 @@ pub struct Maps {
     is_read_only: bool,
 }
 
-/// The runs and the statements of a collection, guarded by `Maps::held`.
+/// The runs and the commitments of a collection, guarded by `Maps::held`.
 #[derive(Debug, Default)]
 struct Held {
-    /// The runs that the schedule wants. Those of one map do not overlap.
+    /// The runs that consist of whole units. Those of one map do not overlap.
     full: Vec<Arc<Run>>,
-    /// The oldest first.
+    /// The usable commitments, oldest first.
     statements: Vec<Arc<Stated>>,
     /// All files. One that has no other reference is deleted.
     files: Vec<Arc<Run>>,
@@ -72,7 +73,7 @@ struct Held {
     problem: Option<String>,
 }
 
-/// A statement whose runs exist.
+/// A commitment whose runs exist.
 #[derive(Debug)]
 pub struct Stated {
     /// The position of its leaf.
@@ -112,7 +113,7 @@ impl Maps {
         self.folder.dir().join(format!("{seq}{MARKER}"))
     }
 
-    /// Stops using the statements that `is_kept` does not accept.
+    /// Stops using the commitments that `is_kept` does not accept.
     fn keep_statements(&self, held: &mut Held, is_kept: impl Fn(&Stated) -> bool) -> Result<()> {
         let ended: Vec<_> = held.statements.extract_if(.., |it| !is_kept(it)).collect();
         ended.iter().try_for_each(|it| self.folder.remove(&self.marker(it.seq)))
@@ -142,7 +143,7 @@ impl Held {
 }
 
 impl OpenCollection {
-    /// Passes the runs and statements to `act`. The first call reads their folder.
+    /// Passes the runs and commitments to `action`. The first call reads their folder.
     fn with_maps<T>(&self, act: impl FnOnce(&mut Held) -> Result<T>) -> Result<T> {
         let mut held = self.maps.held.lock();
         act(match &mut *held {
@@ -181,10 +182,10 @@ impl OpenCollection {
         Ok(held)
     }
 
-    /// The statement at `seq`, if it is local and `runs` has all of its runs.
+    /// The commitment at `seq`, if it is local and `runs` has all of its runs.
     fn stated_at(&self, seq: u64, runs: &[Arc<Run>]) -> Result<Option<Stated>> {
         let is_local = (self.ledger.archived_end()?..self.ledger.position().end_seq).contains(&seq);
-        // A new statement does not need a damaged leaf.
+        // A new commitment does not need a damaged leaf.
         let leaf = if is_local { unless_corrupt(self.ledger.read(seq))?.flatten() } else { None };
         let time_us = leaf.as_ref().map_or(0, |leaf| leaf.time_us);
         let read = leaf.and_then(|leaf| Statement::of_leaf(leaf.kind, seq, &leaf.body()?).ok()?);
@@ -203,7 +204,8 @@ impl OpenCollection {
         Ok(Some(Stated { seq, statement, time_us, facts, runs, used_us: AtomicU64::new(0) }))
     }
 
-    /// The facts of the statement that covers `end` leaves. Only the writes of a moment can follow them.
+    /// Returns the facts of the commitment that covers `end` leaves. They are committed just before it, so only the
+    /// last leaves are searched.
     fn facts_before(&self, end: u64) -> Result<Option<(u64, LogFacts)>> {
         let first = end.saturating_sub(FACTS_DISTANCE_MAX).max(self.ledger.archived_end()?);
         let mut reader = self.ledger.reader();
@@ -217,7 +219,7 @@ impl OpenCollection {
         Ok(None)
     }
 
-    /// The statements from which this node can answer, the oldest first.
+    /// The commitments from which this node can answer, the oldest first.
     pub fn statements(&self) -> Result<Vec<Arc<Stated>>> {
         let erasures = self.erasures_for_table();
         self.with_maps(|held| {
@@ -225,8 +227,8 @@ impl OpenCollection {
         })
     }
 
-    /// Deletes the files that neither the maps `wanted` nor a kept statement need. The newest statement is kept, and so are the newest
-    /// one that witnesses have cosigned, and those that were used a moment ago.
+    /// Deletes the files that neither the maps `definitions` nor a kept commitment need. The newest commitment is
+    /// kept, and so are the newest one that witnesses have cosigned, and those that were used a moment ago.
     fn sweep_maps(&self, env: &Environment, wanted: &[Definition]) -> Result<()> {
         // The next cosignature replaces a damaged file.
         let cosigned = unless_corrupt(self.cosigned.note(env, &self.dir))?.flatten();
@@ -250,7 +252,8 @@ impl OpenCollection {
         })
     }
 
-    /// Stops using the file of `error`, if it is a run that is damaged or missing. Returns whether it is one. A worker builds it again.
+    /// Stops using the file of `error`, if it is a run that is damaged or missing. Returns whether it is one. A worker
+    /// builds it again.
     pub fn discard_run(&self, env: &Environment, error: &Error) -> Result<bool> {
         let file = error
             .place()

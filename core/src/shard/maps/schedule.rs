@@ -1,6 +1,6 @@
-//! Decides which full run is built next. A *unit* has 65,536 leaves. The runs of a map follow from its number of whole units: one
-//! for each 1,024 of them, and then one for each digit of the rest in base 4. So a proof passes at most five short runs. In base 2
-//! it would pass ten, and be a third longer.
+//! Decides which full run is built next. A *unit* has 65,536 leaves. The runs of a map follow from its number of whole
+//! units: one for each 1,024 of them, and then one for each digit of the rest in base 4. So a proof passes at most
+//! five short runs. In base 2 it would pass ten, and be a third longer.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -20,8 +20,9 @@ use crate::shard::state::View;
 const UNITS_MAX: u64 = 1024;
 /// While older leaves are read, this many units are merged as soon as they exist.
 const UNITS_AT_ONCE: u64 = 64;
-/// A caller that waits for a statement also does the merges of so many units. It leaves longer ones to the workers, unless the map
-/// has more than `SURPLUS_RUNS_MAX` runs too many. This happens if only short commands open the database.
+/// A caller that waits for a commitment also does the merges of this many units. It leaves longer ones to the workers,
+/// unless the map has more than `SURPLUS_RUNS_MAX` runs too many. This happens if only short commands open the
+/// database.
 const SHORT_MERGE_UNITS: u64 = 16;
 const SURPLUS_RUNS_MAX: usize = 4;
 
@@ -32,11 +33,11 @@ pub struct MapProgress {
     pub built: f64,
     /// The length of its files.
     pub bytes: u64,
-    /// Why it does not grow.
+    /// The error of the last build step, if it has failed.
     pub problem: Option<String>,
 }
 
-/// The runs that a map of so many units should have.
+/// The runs that a map of this many units should have.
 fn layout(units: u64) -> Vec<Range<u64>> {
     let mut ends: Vec<u64> = (0..=units / UNITS_MAX).map(|long| long * UNITS_MAX).collect();
     ends.extend([256, 64, 16, 4, 1].map(|digit| units / digit * digit));
@@ -44,7 +45,7 @@ fn layout(units: u64) -> Vec<Range<u64>> {
     ends.windows(2).map(|pair| pair[0]..pair[1]).collect()
 }
 
-/// The runs from the first leaf on, up to the first gap.
+/// Returns the runs from the first leaf up to the first gap, and the position at which they end.
 pub(super) fn unbroken(runs: &[Arc<Run>]) -> (&[Arc<Run>], u64) {
     let mut end = 0;
     let count = runs
@@ -59,7 +60,7 @@ pub(super) fn unbroken(runs: &[Arc<Run>]) -> (&[Arc<Run>], u64) {
     (&runs[..count], end)
 }
 
-/// The leaves of the next run to make. `has_caller` leaves out what a statement need not wait for.
+/// Returns the leaves of the next run to build. `is_foreground` skips long merges, for which a caller need not wait.
 fn next_run(
     runs: &[Arc<Run>],
     unit: u64,
@@ -105,20 +106,20 @@ impl<'a> RunBuilder<'a> {
     /// Builds one full run in the background. Returns false if none is due.
     pub fn build_next(&self) -> Result<bool> {
         let maps = &self.view.collection.maps;
-        // A caller that has the turn builds the same runs, but may leave long merges.
+        // A caller that holds the lock builds the same runs, but may skip long merges.
         let Some(_turn) = maps.building.try_lock() else { return Ok(false) };
         let built = self.build_run(false);
         if let Some(held) = &mut *maps.held.lock() {
             held.problem = built.as_ref().err().map(Error::to_string);
         }
-        // `describe` shows each failure. Only that of the disk is damage.
+        // `describe` shows each failure. Only a disk error counts as damage.
         built.or_else(
             |error| if error.code() == Code::StorageFailed { Err(error) } else { Ok(false) },
         )
     }
 
-    /// Builds the next full run of a collection, and deletes those that are not needed any more. Returns false if none was due. The
-    /// caller has the turn.
+    /// Builds the next full run of a collection, and deletes those that are not needed any more. Returns false if none
+    /// was due. The caller holds `build_lock`.
     pub(super) fn build_run(&self, has_caller: bool) -> Result<bool> {
         let &RunBuilder { env, view, cancel, .. } = self;
         let collection = &view.collection;
@@ -177,7 +178,7 @@ impl View {
 }
 
 impl OpenCollection {
-    /// Returns what writes the run files of one map.
+    /// Returns the builder for the run files of one map.
     pub(super) fn map_builder<'a>(
         &'a self,
         map: &'a Definition,

@@ -1,4 +1,5 @@
-//! Makes a statement for a caller that wants an answer. It ends the block, builds the runs that are missing, and commits the leaf.
+//! Makes a map commitment for a caller that needs a completeness proof. It ends the block, builds the missing runs,
+//! and commits the leaf.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,19 +31,20 @@ const LOOK: Duration = Duration::from_millis(50);
 const BUILDING: &str = "maps_building";
 /// A tail may have this many units while a worker is busy with a merge.
 const TAIL_UNITS_MAX: u64 = 4;
-/// The time between statements, and how many can come at once. Each stays in the log, and divides the positions of an expiry.
+/// The time between commitments, and how many can come at once. Each stays in the log, and divides the positions of an
+/// expiry.
 const RATE: (u64, u64) = (1_000_000, 10);
 const RATE_WITH_EXPIRY: (u64, u64) = (60_000_000, 60);
 
 type Draft = (Statement, Vec<Vec<Arc<Run>>>);
 
-/// Commits the statements of one collection, and their facts, for one caller.
+/// Commits the commitments of one collection, and their facts, for one caller.
 pub(crate) struct StatementWriter<'a> {
     pub(super) shard: &'a Shard,
     env: &'a Environment,
     /// The collection as the caller has seen it.
     pub(super) asked: &'a View,
-    /// The position and the content of the facts that were committed for the next statement.
+    /// The position and the content of the facts that were committed for the next commitment.
     facts: Option<(u64, LogFacts)>,
 }
 
@@ -51,8 +53,8 @@ impl<'a> StatementWriter<'a> {
         StatementWriter { shard, env: &shard.env, asked, facts: None }
     }
 
-    /// Returns a statement that is complete for all leaves of `asked`, and not older than `since_us`. Callers at the same time
-    /// share one. It is not signed yet.
+    /// Returns a commitment that is complete for all leaves of `asked`, and not older than `since_us`. Callers at the
+    /// same time share one. It is not signed yet.
     pub fn state(mut self, since_us: i64, coverage: Option<&Coverage>) -> Result<Arc<Stated>> {
         let StatementWriter { shard, env, asked, .. } = self;
         let collection = &asked.collection;
@@ -66,7 +68,7 @@ impl<'a> StatementWriter<'a> {
             let permit = shard.permit()?;
             let view = shard.snapshot().view_of(collection, name)?.clone();
             let current = view.clone().before(asked.end_seq).current_statement()?;
-            // A statement of this call counts as new, also if the clock was set back meanwhile.
+            // A commitment of this call counts as new, also if the clock was set back meanwhile.
             if let Some(current) =
                 current.filter(|it| it.time_us >= since_us || it.seq >= asked.end_seq)
             {
@@ -90,7 +92,8 @@ impl<'a> StatementWriter<'a> {
             }
             let counted_us = self.rate_allows(&view, *counted_until_us)?;
             if counted_us.is_some() {
-                // The statement covers their leaf. After the statement, it would end the leaves for which an answer is complete.
+                // The facts come first, so that the commitment covers their leaf. A later leaf would make the
+                // commitment outdated at once.
                 let facts = gathered.update(shard, &view, coverage.cloned())?;
                 if facts != self.facts.as_ref().map(|it| it.1.clone()).unwrap_or_default() {
                     self.facts = Some((self.commit_facts(&view, permit, &facts)?, facts));
@@ -111,7 +114,8 @@ impl<'a> StatementWriter<'a> {
         }
     }
 
-    /// Returns until when the statements count after one more, or `None` if it has to wait for a moment.
+    /// Applies the rate limit, which is a token bucket. Returns when the bucket is full again after one more
+    /// commitment, or `None` if the caller has to wait.
     fn rate_allows(&self, view: &View, counted_until_us: u64) -> Result<Option<u64>> {
         let expires = view.descriptor.settings.retain_max_days > 0;
         let (interval_us, burst) = if expires { RATE_WITH_EXPIRY } else { RATE };
@@ -134,7 +138,8 @@ impl<'a> StatementWriter<'a> {
         }
     }
 
-    /// Ends the block, and builds the tails. Returns `None` if full runs are missing, or if an erasure has arrived meanwhile.
+    /// Ends the block, and builds the tails. Returns `None` if full runs are missing, or if an erasure has arrived
+    /// meanwhile.
     fn draft(&self, view: &View, cancel: &dyn Cancel) -> Result<Option<Draft>> {
         let env = self.env;
         let collection = &view.collection;
@@ -151,7 +156,8 @@ impl<'a> StatementWriter<'a> {
         }
         let _turn = collection.maps.tails.lock();
         cancel.check()?;
-        // In this order, so that no full run is longer than the statement, and no erasure is missed.
+        // Read the runs before the end of the ledger and the erasures, so that no full run is longer than the
+        // commitment, and no erasure is missed.
         let known = collection.with_maps(|held| {
             let tails = held
                 .statements
@@ -230,7 +236,8 @@ impl<'a> StatementWriter<'a> {
         collection.sweep_maps(env, &view.descriptor.maps()?)
     }
 
-    /// Commits a leaf of the collection, and returns its position and its time. The caller holds the collection's lock.
+    /// Commits a leaf of the collection, and returns its position and its time. The caller holds the collection's
+    /// lock.
     pub(super) fn commit_leaf(&self, permit: Permit, body: &Document) -> Result<(u64, i64)> {
         let mut batch = BatchBuilder::new(permit, None);
         batch.part(self.asked.collection.id);
@@ -242,7 +249,7 @@ impl<'a> StatementWriter<'a> {
 }
 
 impl View {
-    /// The newest statement, if it is complete for all leaves of this view.
+    /// The newest commitment, if it is complete for all leaves of this view.
     pub fn current_statement(&self) -> Result<Option<Arc<Stated>>> {
         let collection = &self.collection;
         let wanted = self.descriptor.maps()?;

@@ -1,5 +1,6 @@
-//! The lock of a collection. Writers hold it shared from evaluation to acknowledgement, and administrative operations hold it
-//! exclusively. While one of these waits, all further writers wait. So a writer must not hold it during a request to the archive.
+//! The lock of a collection. Writers hold it shared from evaluation to acknowledgement, and administrative operations
+//! hold it exclusively. While one of these waits, all further writers wait. So a writer must not hold it during a
+//! request to the archive.
 
 use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::host::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -33,8 +34,8 @@ impl Gate {
         guard
     }
 
-    /// Releases `held` while `read` runs, and takes the lock again. If no thread has held it exclusively meanwhile, the effect is
-    /// that of keeping it. Otherwise this returns `None`, and the caller has to repeat its checks.
+    /// Releases `guard` while `read` runs, and takes the lock again. If no thread has held it exclusively meanwhile,
+    /// the effect is that of keeping it. Otherwise this returns `None`, and the caller has to repeat its checks.
     pub fn released<'g, T>(
         &'g self,
         held: RwLockReadGuard<'g, ()>,
@@ -47,7 +48,7 @@ impl Gate {
         (self.closings.load(Ordering::Relaxed) == before).then_some((held, found))
     }
 
-    /// Whether the lock can be taken exclusively within `patience`.
+    /// Whether the lock can be taken exclusively within `timeout`.
     #[cfg(all(test, not(explored)))]
     pub fn opens_within(&self, patience: std::time::Duration) -> bool {
         self.lock.try_write_for(patience).is_some()

@@ -27,7 +27,7 @@ impl OpenCollection {
         if self.pending.is_below_floor(seq) {
             return None;
         }
-        // Ask first. When the document is in no file any more, the leaf is not pending either.
+        // Check this before the lookup. When the document is in no file any more, the leaf is not pending either.
         let is_hidden = self.ledger.hides(seq);
         let leaf = self.pending.get(seq)?;
         Some(if is_hidden { leaf.erased() } else { leaf })
@@ -43,8 +43,8 @@ impl OpenCollection {
         self.pending.get(seq).map_or_else(|| self.ledger.read_leaf(seq), |leaf| Ok(Some(leaf)))
     }
 
-    /// Returns the leaf at any `seq` below the end. `reader` keeps its position between calls, which makes neighbouring
-    /// reads cheap. Returns `None` for the header of a block that is not in the ledger yet.
+    /// Returns the leaf at any `seq` below the end. `reader` keeps its position between calls, which makes
+    /// neighbouring reads cheap. Returns `None` for the header of a block that is not in the ledger yet.
     pub fn look_with(&self, reader: &mut LedgerReader, seq: u64) -> Result<Option<StoredLeaf>> {
         if let Some(leaf) = self.pending(seq) {
             return Ok(Some(leaf));
@@ -59,7 +59,7 @@ impl OpenCollection {
         }
     }
 
-    /// Passes the leaf at `seq` to `make`. Like [`OpenCollection::read_with`], but without owned texts.
+    /// Passes the leaf at `seq` to `convert`. Like [`OpenCollection::read_with`], but borrows the strings of the leaf.
     pub fn convert_with<T>(
         &self,
         reader: &mut LedgerReader,

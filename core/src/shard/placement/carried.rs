@@ -1,9 +1,9 @@
-//! Log entries with times that were chosen elsewhere: the blocks of a collection that moves here from another group, and an
-//! entry that only advances the time of the shard.
+//! Log entries with times that were chosen elsewhere: the blocks of a collection that moves here from another group,
+//! and an entry that only advances the time of the shard.
 //!
-//! A block becomes ordinary batches and a seal. Each keeps its time, transaction, salts and principal, so applying them creates
-//! the same leaves and the same header as in the other group. All replicas get the collection from their log, and build its
-//! tables while it arrives.
+//! A block becomes ordinary batches and a seal. Each keeps its time, transaction, salts and principal, so applying
+//! them creates the same leaves and the same header as in the other group. All replicas get the collection from their
+//! log, and build its tables while it arrives.
 
 use bytes::Bytes;
 
@@ -21,7 +21,7 @@ use crate::shard::commit::stage::{Stage, Staged};
 use crate::shard::commit::state::CommitState;
 use crate::shard::replica::epoch::Permit;
 
-/// A leaf on its way to another group or to a backup.
+/// A leaf in the form in which it is sent to another group or to a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CarriedLeaf {
     /// The leaf as it is hashed.
@@ -69,7 +69,7 @@ pub struct Carried {
     bytes: usize,
 }
 
-/// The times are in microseconds since the epoch.
+/// One entry of a transfer. The times are in microseconds since the epoch.
 #[derive(Debug)]
 enum CarriedEntry {
     Batch(i64, Proposal),
@@ -111,7 +111,7 @@ impl Carried {
     }
 
     fn add_batch(&mut self, time_us: i64, batch: BatchBuilder) {
-        // The entry has a head in the log of the replicas.
+        // The entry also has a header in the Raft log.
         self.bytes += 64 + batch.bytes();
         self.entries.push(CarriedEntry::Batch(time_us, batch.finish()));
     }
@@ -192,11 +192,13 @@ fn unusual(leaf: &Leaf) -> Error {
     Error::new(Code::Unsupported, format!("leaf {} has a form that cannot be moved", leaf.seq))
 }
 
-/// How far a time from another group may be ahead of the leader's clock. Clocks that `cluster status` accepts differ by less.
+/// How far a time from another group may be ahead of the leader's clock. Clocks that `cluster status` accepts differ
+/// by less.
 const AHEAD_US_MAX: i64 = 10_000_000;
 
-/// Fails with `precondition_failed` if the time `time_us` of another group is too far ahead. Commit times never go back, so one
-/// wrong clock would otherwise date the records of all groups. Only the leader decides this, before it logs the time.
+/// Fails with `precondition_failed` if the time `time_us` of another group is too far ahead. Commit times never go
+/// back, so one wrong clock would otherwise date the records of all groups. Only the leader decides this, before it
+/// logs the time.
 pub(in crate::shard) fn check_time(shard: &Shard, time_us: i64) -> Result<()> {
     let clock_us = shard.env.times.now_us();
     let last_us = shard.current().last_time_us;
@@ -228,8 +230,9 @@ pub fn times_ahead(shard: &Shard) -> Option<String> {
     })
 }
 
-/// Makes sure that all later commits get times after `time_us`, also those of later leaders. Logs an empty batch with this
-/// time, unless the shard has reached it. Fails with `precondition_failed` if it is more than some seconds ahead of the clock.
+/// Makes sure that all later commits get times after `time_us`, also those of later leaders. Logs an empty batch with
+/// this time, unless the shard has reached it. Fails with `precondition_failed` if it is more than some seconds ahead
+/// of the clock.
 pub fn advance_to(shard: &Shard, time_us: i64) -> Result<()> {
     if shard.current().last_time_us >= time_us {
         return Ok(());

@@ -1,12 +1,12 @@
-//! Deletes the files of collections that have moved to another group. The move is decided once, in the log. Each replica then
-//! takes these steps on its own:
+//! Deletes the files of collections that have moved to another group. The move is decided once, in the log. Each
+//! replica then takes these steps on its own:
 //! 1. Make a restart point that covers the decision. No replay needs the collection afterwards.
 //! 2. Delete its tables, when no worker uses them.
 //! 3. Remove it from the restart point and from the published state.
 //! 4. Delete its folder, and remove its documents from the log.
 //!
-//! After a crash, the next opening finds the status `moved`. It continues with step 1 if the restart point names the collection,
-//! and with step 4 otherwise.
+//! After a crash, the next opening finds the status `moved`. It continues with step 1 if the restart point names the
+//! collection, and with step 4 otherwise.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -28,7 +28,8 @@ const LOOK_AGAIN_US: u64 = 100_000;
 pub(crate) struct Departed(Mutex<BTreeMap<CollectionId, u64>>);
 
 impl Departed {
-    /// Notes that a collection has moved, as of the entry `index`. Without an index, it has not, or it comes back.
+    /// Records that a collection has moved away, as of the entry `index`. `None` means that it is in this group, or is
+    /// moving back.
     pub fn note(&self, id: CollectionId, index: Option<u64>) {
         match index {
             Some(index) => self.0.lock().insert(id, index),
@@ -36,7 +37,7 @@ impl Departed {
         };
     }
 
-    /// Moves the entries of all departed collections to `applied`, the end of the log. When the database is opened, their
+    /// Moves the entries of all moved collections to `applied`, the end of the log. When the database is opened, their
     /// descriptors can be from a ledger that is ahead of the restart point.
     pub fn postpone(&self, applied: u64) {
         self.0.lock().values_mut().for_each(|index| *index = applied);
@@ -87,7 +88,7 @@ fn remove_departed(shard: &Shard, id: CollectionId, index: u64) -> Result<bool> 
     }
     let Some(_no_erasure_runs) = collection.removal_turn.try_lock() else { return Ok(false) };
     match derived::clear(shard, &collection) {
-        // An optional file cannot be deleted. This is noted as damage, and must not disable writes.
+        // An optional file cannot be deleted. This is recorded as damage, and must not disable writes.
         Err(error) if error.code() == Code::Corrupt => return Ok(false),
         cleared => cleared?,
     }

@@ -1,8 +1,8 @@
 //! The directory of a cluster with several groups: which nodes have replicas of each group, and which group has each
 //! collection.
 //!
-//! It consists of records in the system collection of group 0, whose keys begin with `groups/`. Applying such a record changes
-//! the directory in the published state. So each node finds a collection without reading a file.
+//! It consists of records in the system collection of group 0, whose keys begin with `groups/`. Applying such a record
+//! changes the directory in the published state. So each node finds a collection without reading a file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,8 +22,9 @@ use crate::shard::state::ShardState;
 
 const PREFIX: &str = "groups/";
 
-/// The id of a replica in its Raft group. The lower 32 bits are the number of its node. The upper ones count the replicas that
-/// the group had before, because a replica that has left has lost its vote, and its id must not be used again.
+/// The id of a replica in its Raft group. The lower 32 bits are the number of its node. The upper ones count the
+/// replicas that the group had before, because a replica that has left has lost its vote, and its id must not be used
+/// again.
 pub type ReplicaId = u64;
 
 /// Returns the number of the node that has a replica.
@@ -35,7 +36,7 @@ pub fn node_of(replica: ReplicaId) -> u64 {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Group {
-    /// How many replicas it should have.
+    /// The replication factor: how many replicas it should have.
     pub wanted: u32,
     /// The replicas that should vote.
     pub replicas: Vec<ReplicaId>,
@@ -43,7 +44,8 @@ pub struct Group {
     pub leaving: Vec<ReplicaId>,
     /// The number of ids that were assigned so far.
     pub assigned: u32,
-    /// Whether its first replica has become a leader. Until then it has no others, and no collections.
+    /// Whether it is bootstrapped: its first replica has become a leader. Until then it has no others, and no
+    /// collections.
     pub is_founded: bool,
     /// Whether it belongs to the cluster of which this database is a restored backup. Its number is not used again.
     pub is_retired: bool,
@@ -54,7 +56,8 @@ pub struct Group {
     /// Its last recovery. Earlier versions refuse a record with this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recovery: Option<Recovery>,
-    /// Whether it waits for its recovery, after that of group 0. It has no replicas then, but the nodes keep their folders of it.
+    /// Whether it waits for its recovery, after that of group 0. It has no replicas then, but the nodes keep their
+    /// folders of it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_waiting: bool,
     /// The backup from which it is still to be restored. Earlier versions refuse a record with this field.
@@ -111,8 +114,8 @@ impl Group {
         self.is_waiting || self.recovery.as_ref().is_some_and(|recovery| !recovery.is_done)
     }
 
-    /// The backup for which it waits. A recovery ends the wait, because its directory may be too old to know that the group was
-    /// restored.
+    /// The backup for which it waits. A recovery ends the wait, because its directory may be too old to know that the
+    /// group was restored.
     pub fn awaited(&self) -> Option<&Awaited> {
         self.restore.as_ref().filter(|_| self.recovery.is_none() && !self.is_waiting)
     }
@@ -145,7 +148,7 @@ impl Group {
     }
 }
 
-/// The place of a collection that has moved at least once.
+/// The group of a collection that has moved at least once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Placement {
@@ -158,12 +161,13 @@ pub struct Placement {
     pub has_personal_keys: bool,
     /// Its group. 0 after it was dropped, because new collections begin there.
     pub group: u32,
-    /// Grows with each revision of this record. Groups refuse steps of a move that have a lower one than they know.
+    /// A fencing token that grows with each revision of this record. Groups refuse steps of a move with a lower one
+    /// than they know.
     pub stamp: u64,
     /// The move that is under way.
     #[serde(default)]
     pub moving: Option<Move>,
-    /// Why the last move was given up.
+    /// Why the last move was cancelled.
     #[serde(default)]
     pub failure: Option<String>,
 }
@@ -202,13 +206,15 @@ pub enum Phase {
     Switching,
     /// The source deletes its files.
     Cleaning,
-    /// The move was given up during the switch. Unless the target has taken over, it deletes its files, and the source continues.
+    /// The move was cancelled during the switch. Unless the target has taken over, it deletes its files, and the
+    /// source continues.
     Cancelling,
-    /// The move was given up while the target was copying. The target deletes its files. The source has never stopped.
+    /// The move was cancelled while the target was copying. The target deletes its files. The source has never
+    /// stopped.
     Withdrawing,
 }
 
-/// What operators have asked for.
+/// The rules by which collections and replicas are placed. Operators set them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Wishes {
@@ -227,7 +233,7 @@ pub enum Listing {
     Group(u32, Group),
     /// The collection with this name.
     Place(String, Placement),
-    /// The wishes of operators.
+    /// The placement policy.
     Wishes(Wishes),
 }
 
@@ -274,7 +280,7 @@ impl Listing {
         })
     }
 
-    /// Logs this record as a part of the operation `act`.
+    /// Logs this record as a part of the operation `admin_op`.
     pub fn record(&self, act: &Act<'_>) -> Result<()> {
         let (key, body) = self.encode()?;
         act.record_system(&key, &body)
@@ -288,11 +294,11 @@ pub struct Directory {
     pub groups: BTreeMap<u32, Arc<Group>>,
     /// The highest number that a group ever had.
     pub last_number: u32,
-    /// The places by the name of the collection. A collection without one is in group 0.
+    /// The placements by the name of the collection. A collection without one is in group 0.
     pub places: OrdMap<String, Placement>,
     /// The names of the collections that are moving.
     pub moving: BTreeSet<String>,
-    /// The wishes of operators.
+    /// The placement policy that operators have set.
     pub wishes: Wishes,
     /// Changes whenever a collection begins to switch between two groups.
     pub switches: u64,
@@ -331,7 +337,8 @@ impl Directory {
         self.group_of(name) != 0 || self.places.get(name).is_some_and(Placement::is_switching)
     }
 
-    /// Whether `group` may sign a collection that is live in it. During a switch only the target may, because it may have taken over.
+    /// Whether `group` may sign a collection that is live in it. During a switch only the target may, because it may
+    /// have taken over.
     pub fn lets_sign(&self, group: u32, descriptor: &Descriptor) -> bool {
         match self.places.get(&descriptor.name).filter(|place| place.id == descriptor.id) {
             Some(place) if place.is_switching() => place.moving.is_some_and(|it| it.to == group),
@@ -346,12 +353,12 @@ impl Directory {
         self.places.get(name).map_or(0, highest)
     }
 
-    /// Incarnations that include the highest one of all logs in further groups.
+    /// Generations that include the highest one of all logs in further groups.
     pub fn incarnations(&self) -> impl Iterator<Item = u64> + '_ {
         self.places.values().map(|place| place.incarnation).chain(self.recovered())
     }
 
-    /// The incarnations of the last recovery of each group.
+    /// The generations of the last recovery of each group.
     fn recovered(&self) -> impl Iterator<Item = u64> + '_ {
         self.groups.values().filter_map(|group| Some(group.recovery.as_ref()?.incarnation))
     }
@@ -446,12 +453,13 @@ pub(in crate::shard) fn retire_groups(act: &Act<'_>) -> Result<()> {
     })
 }
 
-/// Records that all further groups wait for their recovery. `incarnation` is that of group 0, which has just been recovered.
+/// Records that all further groups wait for their recovery. `generation` is that of group 0, which has just been
+/// recovered.
 pub fn suspend_groups(shard: &Shard, incarnation: u64) -> Result<()> {
     let act = Act::begin(shard)?;
     let state = shard.snapshot();
     let Some(directory) = state.groups() else { return Ok(()) };
-    // The groups may know stamps of records that this directory has lost. The incarnation is far higher than those.
+    // The groups may know stamps of records that this directory has lost. The generation is far higher than those.
     for name in &directory.moving {
         let place = &directory.places[name];
         let place = Placement { stamp: incarnation.max(place.stamp + 1), ..place.clone() };

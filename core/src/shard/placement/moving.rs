@@ -1,17 +1,18 @@
 //! The steps that a group takes when a collection moves between groups. `groups/placement/mover.rs` orders them.
 //!
 //! ```text
-//!   source:  live ─────────────────────────── stop ──▶ leaving ─────────── forget ──▶ moved
+//!   source:  live ──────────────────── stop_writes ──▶ leaving ─────── mark_moved ──▶ moved
 //!              │ blocks                                  │ last blocks, signature, results of requests
 //!              ▼                                         ▼
-//!   target:  expect ──▶ arriving ─────────────────────── adopt ──▶ live
+//!   target: prepare ──▶ arriving ─────────────────────── adopt ──▶ live
 //! ```
 //!
-//! The collection keeps its id, its origin and all leaves. The source signs its last checkpoint when it stops, and the target
-//! signs nothing before it has adopted this one. So no two checkpoints can contradict each other.
+//! The collection keeps its id, its origin and all leaves. The source signs its last checkpoint when it stops, and the
+//! target signs nothing before it has adopted this one. So no two checkpoints can contradict each other.
 //!
-//! Each step has the same result if it runs twice. It has the stamp of the record in the directory that ordered it. A group
-//! stores the highest stamp of each collection, and refuses lower ones. So a late message of an earlier leader has no effect.
+//! Each step has the same result if it runs twice. It has the stamp of the record in the directory that ordered it. A
+//! group stores the highest stamp of each collection, and refuses lower ones. So a late message of an earlier leader
+//! has no effect.
 
 use crate::collection::{CollectionId, Descriptor, IndexState, Status};
 use crate::disk::fields::fields;
@@ -37,7 +38,7 @@ const BLOCK_SIZE: &str = "the size of a block that moves, in bytes";
 /// How long a source waits for the transactions that are prepared in a collection, before writers continue.
 const PREPARED_WITHIN_US: u64 = 500_000;
 
-/// A collection, and the stamp of the step that concerns it.
+/// The fencing token of one step of a move: the collection, and the stamp of the step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Order {
     /// The collection.
@@ -79,7 +80,7 @@ pub fn check_indexes(source: &Descriptor, target: &Descriptor) -> Result<()> {
     }
 }
 
-/// The error for a move that has to be given up.
+/// The error for a move that has to be cancelled.
 fn impossible(detail: impl Into<String>) -> Error {
     Error::new(Code::PreconditionFailed, detail)
 }
@@ -102,7 +103,8 @@ fn with_status(state: &ShardState, id: CollectionId, status: Status) -> Option<&
 pub struct MoveSource<'a>(pub &'a Shard);
 
 impl MoveSource<'_> {
-    /// Returns the descriptor of a collection that is about to leave. Fails with `precondition_failed` if it was dropped.
+    /// Returns the descriptor of a collection that is about to leave. Fails with `precondition_failed` if it was
+    /// dropped.
     pub fn describe(self, id: CollectionId) -> Result<Descriptor> {
         let state = self.0.snapshot();
         let view = state.live(id).or_else(|| with_status(&state, id, Status::Leaving));
@@ -164,7 +166,7 @@ impl MoveSource<'_> {
         })
     }
 
-    /// Continues a collection in its source, after the target has [withdrawn](MoveTarget::withdraw).
+    /// Continues a collection in its source, after the target has [cancelled](MoveTarget::cancel) the move.
     pub fn resume(self, order: Order) -> Result<()> {
         change(&begin_step(self.0, order)?, order, Status::Leaving, Status::Live)
     }
@@ -177,8 +179,8 @@ impl MoveSource<'_> {
         change(&act, order, Status::Leaving, Status::Moved)
     }
 
-    /// Deletes a collection whose move or drop this group has missed, because it was recovered from an older replica. Fails with
-    /// `precondition_failed` if it is live, and has more than `records_max` records.
+    /// Deletes a collection whose move or drop this group has missed, because it was recovered from an older replica.
+    /// Fails with `precondition_failed` if it is live, and has more than `records_max` records.
     pub fn abandon(self, order: Order, records_max: u64) -> Result<()> {
         let act = begin_step(self.0, order)?;
         if self.0.current().live(order.id).is_some() {
@@ -224,8 +226,8 @@ impl MoveTarget<'_> {
         Ok(is_absent && stamp_of(self.0, id)?.is_some())
     }
 
-    /// Makes the target ready for the blocks of a collection. If it [has forgotten](MoveTarget::has_forgotten) the collection before,
-    /// all its replicas must have deleted their files.
+    /// Makes the target ready for the blocks of a collection. If the collection [has moved
+    /// away](MoveTarget::has_moved_away) from it before, all its replicas must have deleted their files.
     pub fn expect(self, order: Order, source: &Descriptor) -> Result<()> {
         let act = begin_step(self.0, order)?;
         let status = self.0.current().collections.get(&order.id).map(|view| view.descriptor.status);
@@ -234,7 +236,7 @@ impl MoveTarget<'_> {
             Some(Status::Arriving) if stamp_of(self.0, order.id)? == Some(order.stamp) => {
                 return Ok(());
             }
-            // The copy is from a move that was cancelled while this group did not answer.
+            // The copy is from a move that was cancelled while this group was unreachable.
             Some(Status::Arriving) => {
                 change(&act, order, Status::Arriving, Status::Moved)?;
                 return Err(outdated(order.id));
@@ -273,8 +275,8 @@ impl MoveTarget<'_> {
             return Err(outdated(order.id));
         }
         view.collection.check_end()?;
-        // The descriptor must reach its ledger before these blocks do. Otherwise the next opening would find the status `moved` of
-        // a collection that has come back, and take the new files for those that it has to delete.
+        // The descriptor must reach its ledger before these blocks do. Otherwise the next opening would find the
+        // status `moved` of a collection that has come back, and take the new files for those that it has to delete.
         shard.seal(shard.env.database_id)?;
         let mut carried = Carried::new(act.permit);
         blocks.iter().try_for_each(|block| carried.add_block(order.id, block))?;
@@ -282,7 +284,8 @@ impl MoveTarget<'_> {
         shard.commit(Work::Carry(carried)).map(drop)
     }
 
-    /// Continues a collection in its target. Fails with `integrity_violation` if its log differs from that of the source.
+    /// Continues a collection in its target. Fails with `integrity_violation` if its log differs from that of the
+    /// source.
     pub fn adopt(self, order: Order, departure: &Departure) -> Result<()> {
         let Self(shard) = self;
         let act = begin_step(shard, order)?;
@@ -321,7 +324,7 @@ impl MoveTarget<'_> {
         self.0.current().collections.get(&id).is_some_and(|view| view.descriptor.status.is_own())
     }
 
-    /// Gives up a move in its target. Returns false if it is too late, because the target has adopted the collection.
+    /// Cancels a move in its target. Returns false if it is too late, because the target has adopted the collection.
     pub fn withdraw(self, order: Order) -> Result<bool> {
         let act = begin_step(self.0, order)?;
         if self.has_adopted(order.id) {

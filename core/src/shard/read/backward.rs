@@ -1,5 +1,4 @@
-//! Reading leaves from the newest to the oldest, and finding the first leaf at or after a commit time. Commit times
-//! never decrease with sequence numbers, so a binary search finds it.
+//! Reads leaves from the newest to the oldest, and converts a range of commit times to sequence numbers.
 
 use crate::collection::query::plan::LedgerRange;
 use crate::error::Result;

@@ -1,5 +1,5 @@
-//! The times and gaps of a collection that follows PostgreSQL. A revision can be stored long after its commit there, but in the same
-//! order. So a binary search over the documents finds the state that the table had at a time.
+//! The times and gaps of a collection that follows PostgreSQL. A revision can be stored long after its commit there,
+//! but in the same order. So a binary search over the documents finds the state that the table had at a time.
 
 use std::ops::Range;
 
@@ -36,7 +36,8 @@ impl View {
         Ok(self.seq_at(time.micros().saturating_add(1))?.clamp(low, later)..later)
     }
 
-    /// Returns when PostgreSQL committed the newest revision. `None` for any other collection, and if the newest leaves have none.
+    /// Returns when PostgreSQL committed the newest revision. `None` for any other collection, and if the newest
+    /// leaves have none.
     pub fn followed_until(&self) -> Result<Option<Timestamp>> {
         let end_seq = if self.descriptor.settings.is_followed() { self.end_seq } else { 0 };
         let newest = (0..end_seq).rev().take(SEARCHED_LEAVES_MAX);

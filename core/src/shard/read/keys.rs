@@ -1,12 +1,13 @@
 //! Finding the records of a key.
 //!
-//! In a collection with personal keys, an erasure removes the key too. The tables then lose the entries of the record, and
-//! nothing refers to the key any more. The key can be used again, and begins with revision 1. Three rules follow:
-//! - Entries of erased records are ignored as soon as the erasure is applied. They leave the tables later (`erasure/removal.rs`).
-//! - The rank of an entry is its sequence number. With revision numbers, entries of the old and of the new use of a key
-//!   could be equal.
-//! - A revision is only erased together with all earlier ones, or after them. So if the newest revision is erased, the key
-//!   is unknown, and the revisions of a known key end with the newest one without a gap.
+//! In a collection with personal keys, an erasure removes the key too. The tables then lose the entries of the record,
+//! and nothing refers to the key any more. The key can be used again, and begins with revision 1. Three rules follow:
+//! - Entries of erased records are ignored as soon as the erasure is applied. They leave the tables later
+//!   (`erasure/removal.rs`).
+//! - The rank of an entry is its sequence number. With revision numbers, entries of the old and of the new use of a
+//!   key could be equal.
+//! - A revision is only erased together with all earlier ones, or after them. So if the newest revision is erased, the
+//!   key is unknown, and the revisions of a known key end with the newest one without a gap.
 
 use std::ops::Bound;
 
@@ -67,7 +68,7 @@ impl OpenCollection {
         Ok(String::from_utf8_lossy(leaf.key.as_deref().unwrap_or_default()).into_owned())
     }
 
-    /// Returns words for the record at `seq` that may be stored for ever.
+    /// Returns a label for the record at `seq` that contains no personal key, so that it may be stored for ever.
     pub fn lasting_name(&self, seq: u64) -> Result<String> {
         match self.has_personal_keys {
             true => Ok(format!("at seq {seq}")),
@@ -77,8 +78,8 @@ impl OpenCollection {
 }
 
 impl View {
-    /// Returns the entries of all revisions of `key`, the newest first. Their rank is the revision. In a collection with
-    /// personal keys, erased revisions are missing.
+    /// Returns the entries of all revisions of `key`, the newest first. Their rank is the revision. In a collection
+    /// with personal keys, erased revisions are missing.
     pub fn revisions(&self, key: &[u8]) -> Result<Vec<Entry>> {
         let collection = &self.collection;
         collection.check_keys()?;

@@ -1,7 +1,7 @@
 //! Reading a snapshot by key, by key range or by sequence number. Reads never wait for writers.
 //!
-//! The other files of this folder find the records of a key (`keys.rs`), read by time (`times.rs`, `backward.rs`, `followed.rs`), and run
-//! queries (`find/`).
+//! The other files of this folder find the records of a key (`keys.rs`), read by time (`times.rs`, `backward.rs`,
+//! `followed.rs`), and run queries (`find/`).
 
 pub mod backward;
 pub mod find;
@@ -83,8 +83,8 @@ fn after_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
 }
 
 impl View {
-    /// Returns the newest revision of `key`, or the given one. An erased record has no document. A personal key does not
-    /// exist any more when its newest revision is erased (`keys.rs`).
+    /// Returns the newest revision of `key`, or the given one. An erased record has no document. A personal key does
+    /// not exist any more when its newest revision is erased (`keys.rs`).
     pub fn get(&self, key: &[u8], revision: Option<u64>) -> Result<Option<StoredLeaf>> {
         let tables = self.collection.tables.load();
         self.check_live()?;
@@ -281,8 +281,8 @@ impl Records {
         Ok(None)
     }
 
-    /// Returns what `make` returns for the next record. Unlike the iterator, it creates no texts that `make` would only
-    /// copy. `make` must fail for an erased leaf.
+    /// Passes the next record to `convert`, and returns its result. Unlike the iterator, it borrows the strings of the
+    /// leaf. `convert` must fail for an erased leaf.
     #[inline]
     pub fn next_as<T>(
         &mut self,

@@ -1,5 +1,6 @@
-//! Times in a collection's log: finding a position by time, and the time of the last change. Commit times never decrease with the sequence number, so a binary
-//! search over the leaves gives the exact result and needs no additional index.
+//! Times in a collection's log: finding a position by time, and the time of the last change. Commit times never
+//! decrease with the sequence number, so a binary search over the leaves gives the exact result and needs no
+//! additional index.
 
 use std::ops::Range;
 
@@ -60,8 +61,9 @@ impl View {
         }
     }
 
-    /// Returns when a record or a change of settings was last written, in microseconds since the epoch. `None` if nothing
-    /// was written since the collection was created. Statements and their facts are not changes. Reads no documents of records.
+    /// Returns when a record or a change of settings was last written, in microseconds since the epoch. `None` if
+    /// nothing was written since the collection was created. Statements and their facts are not changes. Reads no
+    /// documents of records.
     pub fn last_changed_us(&self) -> Result<Option<i64>> {
         for seq in (0..self.end_seq).rev() {
             let leaf = self.collection.look_at_leaf(seq)?;

@@ -1,12 +1,12 @@
 //! Rebuilding damaged tables, indexes and tiles while their collection is in use. Readers note damaged files
-//! ([`Damages`](crate::disk::damage::Damages)), and a table worker rebuilds them from the ledger. Until then, calls that
-//! need a damaged part fail with `corrupt`. All other calls continue, also writes to the same collection.
+//! ([`Damages`](crate::disk::damage::Damages)), and a table worker rebuilds them from the ledger. Until then, calls
+//! that need a damaged part fail with `corrupt`. All other calls continue, also writes to the same collection.
 //!
 //! New tables contain all records below the watermark of the manifest. Tables that are flushed meanwhile contain only
 //! later records, so both together are complete. Compactions, which would mix old and new tables, wait.
 //!
-//! Segments of the ledger are not changed here. A writer corrects them only if it cannot continue otherwise, because they
-//! are the evidence of what was written.
+//! Segments of the ledger are not changed here. A writer corrects them only if it cannot continue otherwise, because
+//! they are the evidence of what was written.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -32,7 +32,7 @@ use crate::table::{Manifest, TableFiles, TableMeta, TableSet};
 /// The collections with damaged files.
 #[derive(Default)]
 pub(in crate::shard) struct Heals {
-    /// The files of each collection, by the place of their kind in [`KINDS`].
+    /// The damaged files of each collection, by the index of their kind in [`KINDS`].
     waiting: Mutex<BTreeMap<(CollectionId, usize), BTreeSet<PathBuf>>>,
     /// Held by the worker that rebuilds files. Only one does, because a rebuild needs much memory.
     turn: Turns,
@@ -44,13 +44,13 @@ impl Heals {
         self.waiting.lock().is_empty()
     }
 
-    /// Notes that the tables of a collection have to be rebuilt. Compactions of the collection wait for this.
+    /// Records that the tables of a collection have to be rebuilt. Compactions of the collection wait for this.
     pub(in crate::shard) fn note_tables(&self, env: &Environment, collection: &OpenCollection) {
         collection.table_work.lock().are_damaged = true;
         self.note(env, collection, collection.dir.join(Tables.folder()));
     }
 
-    /// Notes that the tiles of a collection have to be rebuilt.
+    /// Records that the tiles of a collection have to be rebuilt.
     pub(in crate::shard) fn note_tiles(&self, env: &Environment, collection: &OpenCollection) {
         self.note(env, collection, collection.dir.join(Tiles.folder()));
     }
@@ -68,8 +68,8 @@ impl Heals {
         }
     }
 
-    /// Replaces the damaged files of one kind in one collection. Returns false if there are none, or if they have to wait for other
-    /// work on the same collection.
+    /// Replaces the damaged files of one kind in one collection. Returns false if there are none, or if they have to
+    /// wait for other work on the same collection.
     pub fn heal_one(&self, shard: &Shard, scope: Scope, cancel: &dyn Cancel) -> Result<bool> {
         self.sort_damages(shard);
         if self.is_idle() || scope.rests(&shard.env) {
@@ -97,7 +97,7 @@ impl Heals {
                 Ok(true) => {}
                 Ok(false) => continue,
                 Err(error) if error.code() == Code::Unavailable => return Ok(false),
-                // The file cannot be deleted, so its damage stays noted.
+                // The file cannot be deleted, so its damage stays recorded.
                 Err(_) if is_optional => {}
                 Err(error) => return Err(error),
             }
@@ -222,6 +222,7 @@ fn use_tables(
         entry.has_all_words = new.has_all_words;
     }
     collection.store_manifest(env, &manifest)?;
+    // Switch readers to the new tables, and delete the old ones.
     let open =
         |files: &Arc<TableFiles>, tables: &[TableMeta]| TableSet::open(files, &env.cache, tables);
     let mut replaced = vec![(collection.tables.load_full(), &old.tables)];
@@ -252,8 +253,8 @@ fn use_tables(
     Ok(true)
 }
 
-/// Deletes the tables of a failed rebuild, unless the stored manifest names them. A retry uses new table numbers, so it
-/// would not replace them but fill a full disk.
+/// Deletes the tables of a failed rebuild, unless the stored manifest names them. A retry uses new table numbers, so
+/// it would not replace them but fill a full disk.
 fn remove_unnamed(
     env: &Environment,
     collection: &OpenCollection,

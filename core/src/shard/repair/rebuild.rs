@@ -1,11 +1,12 @@
 //! Rebuilding everything that is derived from a ledger: tables, indexes and tiles. A repair opens the database without
 //! using the existing ones, and `heal.rs` replaces damaged ones.
 //!
-//! Tables are rebuilt from one memtable after the other. [`Sorter`] writes and merges them, so a rebuild needs the same
-//! memory for any number of records. Its manifest is stored at the end, and the old tables are kept until then. If a
-//! rebuild is interrupted, the next opening removes what it has written.
+//! Tables are rebuilt from one memtable after the other. [`Sorter`] writes and merges them, so a rebuild needs the
+//! same memory for any number of records. Its manifest is stored at the end, and the old tables are kept until then.
+//! If a rebuild is interrupted, the next opening removes what it has written.
 //!
-//! Leaves that cannot be read are left out and reported. Their entries are taken from the old tables, and their erasures from the old manifest.
+//! Leaves that cannot be read are left out and reported. Their entries are taken from the old tables, and their
+//! erasures from the old manifest.
 
 use std::sync::Arc;
 
@@ -35,7 +36,7 @@ const CHUNK_SHARE: u64 = 2;
 const MERGE_SHARE: u64 = 8;
 /// The least memory that a memtable needs for an entry.
 const ENTRY_BYTES_MIN: u64 = 40;
-/// The same shares while the database is in use.
+/// Replaces both divisors while the database is in use.
 const SHARE_IN_USE: u64 = 32;
 
 /// The collections that are repaired while the database is opened.
@@ -96,7 +97,7 @@ pub(in crate::shard) struct Content<'a> {
 pub(in crate::shard) struct Written {
     /// Names the tables. It is not stored yet.
     pub manifest: Manifest,
-    /// What was read.
+    /// The report of the rebuild.
     pub repaired: RepairedCollection,
 }
 
@@ -134,7 +135,7 @@ impl Rebuild<'_> {
         }
     }
 
-    /// Notes an erasure, or a revision that follows an erased one.
+    /// Records an erasure, or a revision that follows an erased one.
     fn note_erasures(&mut self, leaf: &StoredLeaf) -> Result<()> {
         let kept = (leaf.seq >= self.kept.1).then_some(&mut self.kept.0);
         let both = kept.into_iter().chain([&mut self.erasures]);
@@ -187,8 +188,8 @@ impl Rebuild<'_> {
 }
 
 impl Opening {
-    /// Rebuilds tiles, tables and indexes of a collection, and deletes its optional files. Called while the collection is loaded,
-    /// before its ledger is cut.
+    /// Rebuilds tiles, tables and indexes of a collection, and deletes its optional files. Called while the collection
+    /// is loaded, before its ledger is cut.
     pub(in crate::shard) fn rebuild(
         &self,
         shard: &Shard,
@@ -248,8 +249,8 @@ impl Opening {
         Ok(())
     }
 
-    /// Writes new tables of a collection and its indexes. Fails with `corrupt` if leaves are unreadable and the old tables
-    /// do not have their entries either.
+    /// Writes new tables of a collection and its indexes. Fails with `corrupt` if leaves are unreadable and the old
+    /// tables do not have their entries either.
     pub(in crate::shard) fn write_all_tables(
         &self,
         env: &Environment,
@@ -428,8 +429,8 @@ pub(in crate::shard) fn accepts_losses(env: &Environment) -> bool {
     matches!(env.repair, Some(RepairScope::All | RepairScope::Named(_)))
 }
 
-/// Adds the entries of unreadable leaves from the tables that `old` names. Fails with `corrupt` if these do not have
-/// all of them.
+/// Adds the entries of unreadable leaves from the tables that `old_manifest` names. Fails with `corrupt` if these do
+/// not have all of them.
 fn add_unreadable(
     env: &Environment,
     collection: &OpenCollection,

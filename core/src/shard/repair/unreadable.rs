@@ -11,7 +11,7 @@ use crate::ledger::StoredLeaf;
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::repair::rebuild::RepairedCollection;
 
-/// Lost leaves, and their keys, that a repair lists for each collection.
+/// The maximum number of lost ranges, and of their keys, that a repair lists for each collection.
 const LOST_MAX: usize = 1_000;
 
 /// Damaged leaves of a ledger. If only the document of a record is damaged, it has an entry of its own.
@@ -77,7 +77,7 @@ impl Unreadable {
         self.leaves.last().into_iter().chain(documents).map(|range| range.end).max().unwrap_or(0)
     }
 
-    /// Notes leaves that cannot be read. `record` is given if only its document is damaged.
+    /// Records leaves that cannot be read. `record` is given if only its document is damaged.
     pub fn note(&mut self, seqs: Range<u64>, record: Option<&StoredLeaf>, error: Error) {
         if self.lost.len() < LOST_MAX {
             let (file, offset) = error
@@ -103,7 +103,7 @@ impl Unreadable {
         self.error.get_or_insert(error);
     }
 
-    /// Notes the key of such a leaf.
+    /// Records the key of such a leaf.
     pub fn name(&mut self, seq: u64, key: &[u8]) {
         let place = self.lost.partition_point(|lost| lost.first_seq <= seq);
         let lost = place.checked_sub(1).map(|place| &mut self.lost[place]);
@@ -113,8 +113,8 @@ impl Unreadable {
         }
     }
 
-    /// Whether the new tables still need the entry of the leaf at `seq`. Index entries follow from the document, others
-    /// from the fields of the leaf.
+    /// Whether the new tables still need the entry of the leaf at `seq`. Index entries follow from the document,
+    /// others from the fields of the leaf.
     pub fn lacks_entry(&self, seq: u64, is_index: bool) -> bool {
         contains(&self.leaves, seq) || (is_index && contains(&self.documents, seq))
     }

@@ -1,8 +1,9 @@
 //! The format of the entries of a replicated log. `agreement.rs` proposes and applies them.
 //!
 //! Format of an entry: [`ENTRY_HEAD`], and then `1, node u64` to open an epoch, or a batch. A batch is `2, epoch u64,
-//! number u32, count u32`, followed by the entries of the shard. Each of them is `length u32, flags u8 (1 request, 2 transaction)`, the request name (36 bytes,
-//! if flagged), the transaction id (16 bytes, if flagged), and the payload. All integers are little-endian.
+//! number u32, count u32`, followed by the entries of the shard. Each of them is `length u32, flags u8 (1 request, 2
+//! transaction)`, the request id (36 bytes, if flagged), the transaction id (16 bytes, if flagged), and the payload.
+//! All integers are little-endian.
 
 use bytes::Bytes;
 
@@ -17,8 +18,8 @@ use crate::shard::commit::stage::Staged;
 #[cfg(feature = "cluster")]
 use crate::shard::erasure::log::orders_erasure;
 
-/// The first bytes of every entry: the format version and the kind of the entry (`docs/internals/format/raft.md`). So the log and the
-/// messages to other nodes contain an entry as it was proposed, and do not copy it.
+/// The first bytes of every entry: the format version and the kind of the entry (`docs/internals/format/raft.md`). So
+/// the log and the messages to other nodes contain an entry as it was proposed, and do not copy it.
 pub const ENTRY_HEAD: [u8; 2] = [0x81, 1];
 
 const TAG_OPEN: u8 = 1;
@@ -34,8 +35,8 @@ pub(in crate::shard) enum Agreed {
     Batch(AgreedBatch),
 }
 
-/// The entries of one group of work items. They are decoded only when they are needed, because the node that has proposed
-/// them still has them in memory.
+/// The entries of one group of work items. They are decoded only when they are needed, because the node that has
+/// proposed them still has them in memory.
 #[derive(Debug)]
 pub(in crate::shard) struct AgreedBatch {
     pub epoch: u64,

@@ -1,15 +1,15 @@
 //! Replicated shards: a group of replicas agrees on each entry before any of them applies it.
 //!
 //! ```text
-//!   writers ──► committer ──► batch ──► Agreement::propose ═══► log of the replicas
+//!   writers ──► committer ──► batch ──► Consensus::propose ═══► log of the replicas
 //!      ▲                                                              │ on every node, in order
-//!      └──────── outcome ◄──────── Shard::apply_agreed ◄──────────────┘
+//!      └──────── outcome ◄──────── Shard::apply_replicated ◄──────────┘
 //! ```
 //!
-//! The committer turns a group of work items into one batch, and the batch into one entry, so the group is applied as a
-//! whole or not at all. Only one batch is in progress at a time. Work items that arrive meanwhile form the next batch.
-//! So each batch can be numbered from the applied state. Several batches at once would need a second, predicted state,
-//! and were not faster on loopback.
+//! The committer turns a group of work items into one batch, and the batch into one entry, so the group is applied as
+//! a whole or not at all. Only one batch is in progress at a time. Work items that arrive meanwhile form the next
+//! batch. So each batch can be numbered from the applied state. Several batches at once would need a second, predicted
+//! state, and were not faster on loopback.
 //!
 //! **Write epochs.** Only one node evaluates writes. After a node becomes leader, it proposes an entry that opens a
 //! write epoch for it. It starts to evaluate writes when it has applied this entry, and so all earlier ones. Every
@@ -21,7 +21,7 @@
 //!
 //! **Outcomes** are taken from applying the entry, not from the result of the proposal. If the proposal fails and the
 //! batch was not applied, the batch may still be applied later. The callers release their locks when they return, so
-//! the node stops evaluating writes before it answers them.
+//! the node stops evaluating writes before it responds to them.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
@@ -53,15 +53,16 @@ pub trait Agreement: Send + Sync {
     /// Fails with `not_leader` if the entry will never be applied. After any other error it may still be applied.
     fn propose(&self, entry: Bytes) -> Result<()>;
 
-    /// Reports that this node has closed its write epoch after a failed proposal. If it still leads, it must open a new one.
+    /// Reports that this node has closed its write epoch after a failed proposal. If it still leads, it must open a
+    /// new one.
     fn suspended(&self) {}
 
     /// Reports that the ledgers of this node contain the effects of all entries up to `index`, so that this node does
     /// not need these entries any more.
     fn covered(&self, _index: u64) {}
 
-    /// Begins to remove all current entries from the files of the replicated log on this node. Each is removed when this
-    /// node has reported it as [covered](Agreement::covered) and no other node lacks it. Returns the index of the last
+    /// Begins to remove all current entries from the files of the replicated log on this node. Each is removed when
+    /// this node has [released](Consensus::release_up_to) it and no other node lacks it. Returns the index of the last
     /// one.
     fn begin_erasure(&self) -> Result<u64> {
         Ok(0)
@@ -260,8 +261,9 @@ impl Shard {
         self.publish(commit_state, state);
     }
 
-    /// Proposes a group of work items as one batch, and returns when this node has applied it. The commit state is not locked
-    /// meanwhile. Only the committer proposes batches, so the state does not change before this batch is applied.
+    /// Proposes a group of work items as one batch, and returns when this node has applied it. The commit state is not
+    /// locked meanwhile. Only the committer proposes batches, so the state does not change before this batch is
+    /// applied.
     pub(in crate::shard) fn agree(
         &self,
         agreement: &dyn Agreement,
@@ -280,6 +282,7 @@ impl Shard {
         let begun_us = self.env.host.clock.monotonic_us();
         let proposed = agreement.propose(encode_batch(epoch, number, &stage.agreed));
         self.env.efforts.agreements.end(begun_us, &*self.env.host.clock);
+        // The batch has succeeded if this node has applied it, regardless of the result of the proposal.
         let mut commit_state = self.committer.lock_state();
         let is_answered_early = bug!("answer_before_commit") && proposed.is_err();
         if commit_state.landed == Some((epoch, number)) || is_answered_early {

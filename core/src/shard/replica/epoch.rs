@@ -1,9 +1,10 @@
 //! Write epochs. In each epoch, one node evaluates all writes of a shard.
 //!
-//! A write is first checked against the current state and logged later. In a cluster, another node could start to write
-//! in between, and both could insert the same key. So each write needs a [`Permit`], which the writer obtains before it
-//! asks for its locks and reads the state. The permit contains the epoch. A batch cannot be built without a permit, and
-//! the committer rejects a batch whose permit belongs to an older epoch. A shard with its own log is always in epoch 0.
+//! A write is first checked against the current state and logged later. In a cluster, another node could start to
+//! write in between, and both could insert the same key. So each write needs a [`Permit`], which the writer obtains
+//! before it asks for its locks and reads the state. The permit contains the epoch. A batch cannot be built without a
+//! permit, and the committer rejects a batch whose permit belongs to an older epoch. A shard with its own log is
+//! always in epoch 0.
 
 use crate::disk::fields::fields;
 use crate::error::{Code, Error, Result};
@@ -101,13 +102,13 @@ impl OwnEpoch {
         }
     }
 
-    /// Notes a read that is complete only if no other node leads.
+    /// Records a read that is complete only if no other node leads.
     pub(crate) fn note_read_as_leader(&self) {
         self.reads_as_leader.fetch_add(1, Ordering::AcqRel);
     }
 
     /// The number of reads that were complete only if no other node led. A replaced leader may not know that it was
-    /// replaced. So if the number changes during a call, the server asks the other nodes before it answers.
+    /// replaced. So if the number changes during a call, the server confirms its leadership before it responds.
     pub fn reads_as_leader(&self) -> u64 {
         self.reads_as_leader.load(Ordering::Acquire)
     }

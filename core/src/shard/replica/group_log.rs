@@ -1,9 +1,9 @@
-//! Applies the replicated log of a stopped node when its folder is opened read-only. The folder then shows the same records
-//! as that of a single database, also those that are in no block yet.
+//! Applies the replicated log of a stopped node when its folder is opened read-only. The folder then shows the same
+//! records as that of a single database, also those that are in no block yet.
 //!
-//! Only entries that the node knows to be committed are applied, because the other nodes may have replaced later ones. A
-//! node stores the last committed entry when it stops, and otherwise together with its next write. Raft itself is not
-//! needed for this. `docs/internals/format/raft.md` describes the frames.
+//! Only entries that the node knows to be committed are applied, because the other nodes may have replaced later ones.
+//! A node stores the last committed entry when it stops, and otherwise together with its next write. Raft itself is
+//! not needed for this. `docs/internals/format/raft.md` describes the frames.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -78,8 +78,8 @@ fn kind_of(frame: &Frame) -> Result<u8> {
     Ok(kind)
 }
 
-/// Applies the committed entries of the replicated log in the folder `dir`. The shard must be read-only and in the state
-/// of its restart point.
+/// Applies the committed entries of the replicated log in the folder `dir`. The shard must be read-only and in the
+/// state of its restart point.
 pub fn replay(shard: &Shard, dir: &Path) -> Result<Replayed> {
     let vfs = &shard.env.host.vfs;
     let id = shard.env.database_id.0;

@@ -1,10 +1,10 @@
-//! What the nodes of a cluster can read. A node writes something new only when all nodes can read it, so a rolling upgrade stops
-//! none of them.
+//! Feature levels: the formats that the nodes of a cluster can read. A node writes a new format only when all nodes
+//! can read it, so a rolling upgrade stops none of them.
 //!
-//! Each program has a level. When all nodes have answered with a higher one, the leader of group 0 records it in the system
-//! collection as the level of the cluster. From then on, the nodes refuse programs with a lower one.
+//! Each version of the program has a level. When all nodes have reported a higher one, the leader of group 0 records
+//! it in the system collection as the level of the cluster. From then on, the nodes refuse programs with a lower one.
 //!
-//! To write something new, add a level at the end of the list. Then ask [`Levels::all_read`] in background work, or
+//! To write a new format, add a level at the end of the list. Then call [`Levels::all_read`] in background work, or
 //! [`Levels::check_all_read`] in a call of a user.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,8 +23,8 @@ use crate::text::hex;
 
 macro_rules! levels {
     ($($name:ident: $adds:literal,)*) => {
-        /// The entries, leaves and shared files that a program can read. Each level includes the earlier ones. Its position in
-        /// the list is its number in records and messages.
+        /// The entries, leaves and shared files that a program can read. Each level includes the earlier ones. Its
+        /// position in the list is its number in records and messages.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Level { $(#[doc = $adds] $name,)* }
 
@@ -60,8 +60,8 @@ struct Recorded {
     level: u64,
 }
 
-/// The key of this record. It has the part of the cluster's id that a recovery keeps. A restored backup has the record of its
-/// original, which says nothing about the nodes of a new cluster.
+/// The key of this record. It has the part of the cluster's id that a recovery keeps. A restored backup has the record
+/// of its original, which says nothing about the nodes of a new cluster.
 pub(crate) fn key_of(cluster: [u8; 16]) -> String {
     format!("level/{}", hex(&Identity { group: cluster, node: 0 }.shown()[..4]))
 }
@@ -71,14 +71,15 @@ pub(crate) fn key_of(cluster: [u8; 16]) -> String {
 pub struct Levels {
     /// The key of the record. `None` outside a cluster.
     key: Option<String>,
-    /// The level in the record.
+    /// The level in the record. It only grows.
     recorded: AtomicU64,
+    /// The levels that the nodes have reported in requests and responses.
     nodes: Mutex<Nodes>,
 }
 
 #[derive(Debug, Default)]
 struct Nodes {
-    /// The nodes that were asked last. Empty before the first round.
+    /// The nodes that were polled last. Empty before the first round.
     members: BTreeSet<u64>,
     /// The last known level of each node.
     known: BTreeMap<u64, u64>,
@@ -117,15 +118,16 @@ impl Levels {
         if self.key.is_none() || self.recorded() >= level.number() {
             return true;
         }
-        // A leader that does not state its level records none. So for these levels, the answers of the nodes are enough.
+        // A leader that does not report its level records none. So for these levels, the responses of the nodes are
+        // enough.
         let nodes = self.nodes.lock();
         level <= Level::UNSTATED_MAX
             && !nodes.members.is_empty()
             && nodes.below(level, &nodes.members).is_empty()
     }
 
-    /// Refuses a program that cannot read what the cluster writes. `stated` is the level in its request, or 0. `node` is its
-    /// number, unless it is about to join.
+    /// Refuses a program that cannot read what the cluster writes. `reported` is the level in its request, or 0.
+    /// `node` is its number, unless it is about to join.
     pub fn admit(&self, node: Option<u64>, stated: u64) -> Result<()> {
         let at_most = if stated == 0 { Level::UNSTATED_MAX.number() } else { stated };
         let is_refused = at_most < self.recorded();
@@ -171,7 +173,7 @@ impl Levels {
         Err(not_upgraded(feature, &nodes.below(level, &nodes.members)))
     }
 
-    /// [`Levels::check_all_read`] without the nodes that have never answered. A recovery cannot wait for them.
+    /// [`Levels::check_all_read`] without the nodes that have never responded. A recovery cannot wait for them.
     pub fn check_remaining_read(&self, level: Level, feature: &str) -> Result<()> {
         let nodes = self.nodes.lock();
         let remaining = nodes.members.iter().copied().filter(|node| nodes.known.contains_key(node));
@@ -183,15 +185,15 @@ impl Levels {
         Err(not_upgraded(feature, &late))
     }
 
-    /// Notes the level with which each member has just answered, including this node. `None` means no answer.
+    /// Records the level that each member has just reported, including this node. `None` means no response.
     pub fn note_answers(&self, answers: &BTreeMap<u64, Option<u64>>) {
         let mut nodes = self.nodes.lock();
         nodes.members = answers.keys().copied().collect();
         nodes.known.extend(answers.iter().filter_map(|(node, level)| Some((*node, (*level)?))));
     }
 
-    /// Raises the level of the cluster to the lowest of these `answers`, if all members have answered and this node leads
-    /// group 0. Earlier answers do not count, because a stopped node may return with another program.
+    /// Raises the level of the cluster to the lowest of these `responses`, if all members have responded and this node
+    /// leads group 0. Earlier responses do not count, because a stopped node may return with another program.
     pub fn raise(&self, shard: &Shard, answers: &BTreeMap<u64, Option<u64>>) -> Result<()> {
         let (Some(key), Some(&Some(level))) = (&self.key, answers.values().min()) else {
             return Ok(());
@@ -202,7 +204,7 @@ impl Levels {
         Act::begin(shard)?.record_system(key, &Document::from_serialize(&Recorded { level })?)
     }
 
-    /// Records the level of this program for a `cluster` that is about to be founded with this database.
+    /// Records the level of this program for a `cluster` that is about to be bootstrapped from this database.
     pub fn record_first(shard: &Shard, cluster: [u8; 16]) -> Result<()> {
         let body = Document::from_serialize(&Recorded { level: Level::OWN.number() })?;
         Act::begin(shard)?.record_system(&key_of(cluster), &body)
@@ -244,7 +246,7 @@ fn refusal(node: Option<u64>) -> Error {
     Error::new(Code::Unsupported, detail)
 }
 
-/// The error for a `feature` that the `late` nodes cannot read.
+/// The error for a `feature` that the `outdated` nodes cannot read.
 fn not_upgraded(feature: &str, late: &[String]) -> Error {
     let cause = match late {
         [] => "the cluster has not confirmed this yet. Try again in a moment".to_owned(),

@@ -1,9 +1,10 @@
-//! Light replicas of group 0. They have only its system collection: the directory, tokens, roles, tenants and signing keys. So a
-//! large cluster does not store the other collections of group 0, such as the audit log, on every node.
+//! Light replicas of group 0. They have only its system collection: the directory, tokens, roles, tenants and signing
+//! keys. So a large cluster does not store the other collections of group 0, such as the audit log, on every node.
 //!
-//! A light replica follows the same Raft log as the others, but each entry is [reduced](reduce) before it is stored. The entry
-//! keeps its position and its number in the epoch, so the replica skips the same batches as all others. Its log is of no use
-//! to a full replica. So a light replica never votes or leads, and sends its data only to other light ones.
+//! A light replica follows the same Raft log as the others, but each entry is [stripped](strip_entry) before it is
+//! stored. The entry keeps its position and its number in the epoch, so the replica skips the same batches as all
+//! others. Its log is of no use to a full replica. So a light replica never votes or leads, and sends its data only to
+//! other light ones.
 
 use std::sync::Arc;
 
@@ -29,7 +30,7 @@ impl Light {
         self.live.get(name).map(|descriptor| &**descriptor)
     }
 
-    /// Notes the newest descriptor of a collection.
+    /// Records the newest descriptor of a collection.
     pub(in crate::shard) fn note(&mut self, descriptor: Descriptor) {
         if descriptor.status == Status::Live {
             self.live.insert(descriptor.name.clone(), Arc::new(descriptor));

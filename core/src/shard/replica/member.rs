@@ -128,7 +128,7 @@ impl Trail {
         self.runs.back().expect("a trail has a beginning")
     }
 
-    /// Notes an entry, the epoch after it, and the new members if the entry changes them.
+    /// Records an entry, the epoch after it, and the new members if the entry changes them.
     pub fn note(&mut self, position: LogPosition, epoch: Epoch, members: Option<Bytes>) {
         let newest = self.newest();
         if members.is_none()
@@ -150,7 +150,7 @@ impl Trail {
     }
 
     /// Returns the replica's state as of the entry at `index`, and forgets earlier entries. `index` must never
-    /// decrease. The ledgers may contain effects of entries up to `seen`.
+    /// decrease. The ledgers may contain effects of entries up to `min_readable_index`.
     pub fn advance(&mut self, index: u64, seen: u64) -> Member {
         while self.runs.get(1).is_some_and(|run| run.first <= index) {
             self.runs.pop_front();

@@ -1,9 +1,11 @@
 //! Gives the logs of a replica new origins, before it continues without the majority of its group.
 //!
-//! The lost replicas may have signed leaves that this one lacks. Its own last entries may even be some that the group has replaced.
-//! So it must sign nothing more under the old origins. Each log gets a new incarnation, as after a restore (`shard/incarnation.rs`).
+//! The lost replicas may have signed leaves that this one lacks. Its own last entries may even be some that the group
+//! has replaced. So it must sign nothing more under the old origins. Each log gets a new generation, as after a
+//! restore (`shard/incarnation.rs`).
 //!
-//! This runs while the replica is stopped, and has no signer. All other replicas of the group are later copies of this one.
+//! This runs while the replica is stopped, and has no signer. All other replicas of the group are later copies of this
+//! one.
 
 use std::collections::BTreeMap;
 
@@ -24,8 +26,9 @@ use crate::shard::signing::{cosigned, note_path};
 use crate::shard::state::{ShardState, View};
 use crate::sorting::ColdSort;
 
-/// Begins the incarnation `incarnation` of each log that can still grow. The same entry erases the records that `missed` returns for
-/// this log, and those whose documents have left the archive. A collection whose objects are purged is purged. It can be repeated after a crash.
+/// Begins the generation `generation` of each log that can still grow. The same entry erases the records that
+/// `missed_erasures` returns for this log, and those whose documents have left the archive. A collection whose objects
+/// are purged is purged. It can be repeated after a crash.
 pub fn renew_logs(
     shard: &Shard,
     incarnation: u64,
@@ -71,7 +74,8 @@ pub fn renew_logs(
         record_lost_purges(&act, &ids.iter().map(|id| &state.collections[id]).collect::<Vec<_>>())?;
     }
 
-    // The replica may have missed that a collection has left. A signature of its copy would replace the log in the other group.
+    // The replica may have missed that a collection has left. A signature of its copy would replace the log in the
+    // other group.
     let state = shard.snapshot();
     for view in ids.iter().filter_map(|id| state.live(*id)) {
         if !directory.lets_sign(shard.env.group, &view.descriptor) {
@@ -103,7 +107,8 @@ fn follow_archive(shard: &Shard, view: &View) -> Result<Followed> {
     Ok(followed)
 }
 
-/// Makes an empty group begin with the incarnation `incarnation` of its system collection. It replaces a group without any replica.
+/// Makes an empty group begin with the generation `generation` of its system collection. It replaces a group without
+/// any replica.
 pub fn begin_empty(shard: &Shard, incarnation: u64) -> Result<()> {
     let act = Act::begin(shard)?;
     let state = shard.snapshot();

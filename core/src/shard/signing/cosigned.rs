@@ -1,8 +1,8 @@
 //! The file with the last checkpoint of a collection that witnesses have cosigned.
 //!
-//! It is not the file of the last signed checkpoint, which is replaced before the witnesses have answered. A power loss
-//! can bring its earlier content back, and witnesses then sign the same checkpoint again. A damaged file counts as missing
-//! while the database is in use, and `verify` reports it.
+//! It is not the file of the last signed checkpoint, which is replaced before the witnesses have responded. A power
+//! loss can bring its earlier content back, and witnesses then sign the same checkpoint again. A damaged file counts
+//! as missing while the database is in use, and `verify` reports it.
 //!
 //! File: the line `blockdb-cosigned 1 CRC`, then the signed note. CRC is the CRC-32C of the note in eight hexadecimal
 //! digits.
@@ -53,8 +53,8 @@ impl Cosigned {
         current(&mut self.known.lock(), env, dir)
     }
 
-    /// Replaces the checkpoint by the result of `choose`, unless that is `None`. `choose` gets the current one. Returns
-    /// whether it was replaced; then the next restart point has to sync the file.
+    /// Replaces the checkpoint by the result of `choose`, unless that is `None`. `choose` gets the current one.
+    /// Returns whether it was replaced; then the next restart point has to sync the file.
     pub fn replace(
         &self,
         env: &Environment,

@@ -1,17 +1,17 @@
-//! Signing checkpoints. The checkpoint of a collection is signed at most a minute after a new block, at close, and when
-//! a caller requests it. Only complete blocks in the ledger are signed. They survive any crash, because the log was
-//! synced after their seals. Nothing is signed in durability mode `none`.
+//! Signing checkpoints. The checkpoint of a collection is signed at most a minute after a new block, at close, and
+//! when a caller requests it. Only complete blocks in the ledger are signed. They survive any crash, because the log
+//! was synced after their seals. Nothing is signed in durability mode `none`.
 //!
 //! ```text
 //!   ledger's end ──root, checked──▶ entry `signed`, synced ──▶ signature ──▶ note: memory, file
 //! ```
 //!
-//! Two checks are made before a root is signed. It must match the newest block header, because the tiles, from which it
-//! is computed, have no checksums. And the tree must contain the last signed one, so that a history that was rewritten
-//! while the database was closed is not signed.
+//! Two checks are made before a root is signed. It must match the newest block header, because the tiles, from which
+//! it is computed, have no checksums. And the tree must contain the last signed one, so that a history that was
+//! rewritten while the database was closed is not signed.
 //!
-//! The other files of this folder store the results: in the log (`signed.rs`), as the last checkpoint (`note_file.rs`), and
-//! with the signatures of witnesses (`cosigned.rs`).
+//! The other files of this folder store the results: in the log (`signed.rs`), as the last checkpoint
+//! (`note_file.rs`), and with the signatures of witnesses (`cosigned.rs`).
 
 pub mod cosigned;
 pub(super) mod note_file;
@@ -46,9 +46,10 @@ const AFTER_CRASH_US: u64 = 3_000_000;
 const REBUILT_AT_ONCE_MAX: u64 = 1 << 20;
 
 /// If more notes than this are written at once, they are only synced with the next restart point. Otherwise the sealer
-/// would be busy for seconds. A power loss can damage them, and then the next opening signs the logged checkpoints again.
+/// would be busy for seconds. A power loss can damage them, and then the next opening signs the logged checkpoints
+/// again.
 const NOTES_SYNCED_MAX: usize = 64;
-/// Number of collections that are signed between two looks at the clock when the database is closed.
+/// Number of collections that are signed between two checks of the deadline during shutdown.
 const SIGNED_AT_CLOSE: usize = 100;
 
 /// Signs checkpoints with the keys of the database.
@@ -63,7 +64,7 @@ pub trait CheckpointSigner: Send + Sync + Debug {
     fn is_signed(&self, note: &str) -> bool;
 }
 
-/// A signed checkpoint.
+/// A signed checkpoint in the C2SP signed-note format. This module calls it a *note*.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignedNote {
     /// Size and root of the tree.
@@ -95,9 +96,9 @@ impl Signing {
         self.signer.lock().clone()
     }
 
-    /// Called after opening. Notes all collections with blocks after the last signed checkpoint. After a crash, a note may
-    /// be missing or damaged, and is signed again then. If the log was closed, this concerns only the notes that were
-    /// written after the last restart point.
+    /// Called after opening. Queues all collections with blocks after the last signed checkpoint. After a crash, a
+    /// note may be missing or damaged, and is signed again then. If the log was closed, this concerns only the notes
+    /// that were written after the last restart point.
     pub fn note_all_unsigned(&self, shard: &Shard, is_created: bool) {
         assert!(!shard.opening.is_running(), "the log can have further signatures");
         let has_crashed = !is_created && !shard.env.is_untouched && !shard.env.has_unsynced_ledgers;
@@ -148,15 +149,17 @@ impl Signing {
         }
     }
 
-    /// Signs checkpoints of all waiting collections, until `deadline_us`. If the key is not available now, they continue to
-    /// wait. Leaves out collections with damaged ledgers or tiles: an error would disable the writes of all others.
+    /// Signs checkpoints of all waiting collections, until `deadline_us`. If the key is not available now, they
+    /// continue to wait. Leaves out collections with damaged ledgers or tiles: an error would disable the writes of
+    /// all others.
     pub fn sign_unsigned(&self, shard: &Shard, deadline_us: u64) -> Result<()> {
         self.sign_waiting(shard, Scope::All, deadline_us)
     }
 
     fn sign_waiting(&self, shard: &Shard, scope: Scope, deadline_us: u64) -> Result<()> {
         let waiting: Vec<CollectionId> = {
-            // Another thread removes collections from the list before their signatures are logged. Wait for its result.
+            // Another thread removes collections from the list before their signatures are logged. Wait for its
+            // result.
             let _turn = self.turn.lock();
             waiting_in(shard, scope).into_keys().collect()
         };
@@ -180,8 +183,8 @@ impl Signing {
         Ok(())
     }
 
-    /// Returns the collections for which `check` finds no damage. The others do not wait for a signature any more, until
-    /// the next block.
+    /// Returns the collections for which `check` finds no damage. The others do not wait for a signature any more,
+    /// until the next block.
     fn without_damaged(
         &self,
         shard: &Shard,
@@ -204,8 +207,8 @@ impl Signing {
         failure.map_or(Ok(ids), Err)
     }
 
-    /// Ends all blocks with records, and signs all logs. Returns the last entry that belongs to this. Only the leader of a
-    /// cluster can do this.
+    /// Ends all blocks with records, and signs all logs. Returns the last entry that belongs to this. Only the leader
+    /// of a cluster can do this.
     pub fn sign_all(&self, shard: &Shard) -> Result<u64> {
         shard.seal_all()?;
         shard.write_blocks()?;
@@ -250,8 +253,8 @@ impl Signing {
         Ok(left.len())
     }
 
-    /// Returns size and root of the next checkpoint to sign. If the tiles may be damaged, rebuilds them and tries again.
-    /// Large tiles are rebuilt in the background; until then this fails with `corrupt`.
+    /// Returns size and root of the next checkpoint to sign. If the tiles may be damaged, rebuilds them and tries
+    /// again. Large tiles are rebuilt in the background; until then this fails with `corrupt`.
     fn next_signed(&self, shard: &Shard, view: &View) -> Result<Option<Signed>> {
         let collection = &view.collection;
         let check = || {
@@ -383,8 +386,9 @@ impl Signing {
         let note = signer.sign(&Checkpoint::new(&origin, next.size, next.root)?)?;
         let note = SignedNote { signed: next, text: note.to_string() };
         let replaces = store_note(&*shard.env.host.vfs, &view.collection, &note, syncs)?;
-        // If a power loss undoes the replacement of a durable note, the previous one is still valid. So a short command
-        // saves this sync. But `verify` reports a closed database whose unsigned leaves span more than the interval.
+        // If a power loss undoes the replacement of a durable note, the previous one is still valid. So a short
+        // command saves this sync. But `verify` reports a closed database whose unsigned leaves span more than the
+        // interval.
         let span_us =
             view.collection.ledger.position().last_time_us.saturating_sub(shard.env.opened_us);
         let is_short = shard.env.is_untouched && span_us <= SIGN_INTERVAL_US as i64;
@@ -414,8 +418,8 @@ impl Signing {
         Ok(None)
     }
 
-    /// Returns the newest signed checkpoint of a collection, if there is one. If a crash has removed the note, and this
-    /// node has the key, the checkpoint is signed again.
+    /// Returns the newest signed checkpoint of a collection, if there is one. If a crash has removed the note, and
+    /// this node has the key, the checkpoint is signed again.
     pub fn note_of(&self, shard: &Shard, view: &View) -> Result<Option<Arc<SignedNote>>> {
         if let Some(note) = view.collection.note.load_full() {
             return Ok(Some(note));
@@ -466,7 +470,8 @@ fn needs_archive(view: &View) -> bool {
     view.signed.is_some_and(|signed| is_archived(signed.size))
 }
 
-/// Brings the archived leaves that the next signature needs into the cache. Call this before taking a lock that others need.
+/// Brings the archived leaves that the next signature needs into the cache. Call this before taking a lock that others
+/// need.
 pub(crate) fn fetch_signed_leaves(view: &View) -> Result<()> {
     let Some(last) = view.signed.filter(|_| needs_archive(view)) else { return Ok(()) };
     let tiles = view.collection.ledger.tiles();

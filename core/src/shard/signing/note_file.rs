@@ -1,4 +1,4 @@
-//! The file with the last signed checkpoint of a collection.
+//! The file with the last signed checkpoint of a collection. Its content is a *note*, in the C2SP signed-note format.
 
 use std::path::PathBuf;
 

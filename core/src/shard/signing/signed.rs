@@ -16,7 +16,7 @@ use crate::shard::commit::state::CommitState;
 use crate::shard::environment::Environment;
 use crate::shard::state::{ShardState, View};
 
-/// The last checkpoint of a collection that was signed or is about to be signed.
+/// The size and the root of a Merkle log, which a checkpoint signs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Signed {
     /// Number of leaves.
@@ -82,8 +82,8 @@ pub(in crate::shard) fn stage_signed(
     Ok(Ok(Committed::default()))
 }
 
-/// Applies an entry. Older checkpoints are skipped, because the restart point may contain newer ones. If the log is being
-/// replayed, the notes with the signatures may not be durable.
+/// Applies an entry. Older checkpoints are skipped, because the restart point may contain newer ones. If the log is
+/// being replayed, the notes with the signatures may not be durable.
 pub(in crate::shard) fn apply_signed(
     state: &mut ShardState,
     all: &[(CollectionId, Signed)],

@@ -110,7 +110,7 @@ pub enum Request {
     },
     /// Note that every participant has resolved the transaction.
     Acknowledge(TxnId),
-    /// Log a Prepare, the decision to commit, and the end of the transaction at its home.
+    /// Log a Prepare, the decision to commit, and the end of the transaction at its primary.
     Close(Box<NewClose>),
 }
 
@@ -126,7 +126,7 @@ impl Request {
     }
 }
 
-/// A shard in its role as a participant or as the home of transactions.
+/// A shard in its role as a participant or as the primary of transactions.
 #[derive(Clone, Copy, Debug)]
 pub struct Participant<'a> {
     pub(in crate::shard) shard: &'a Shard,
@@ -138,13 +138,13 @@ impl Participant<'_> {
         self.shard.current().two_phase.has_prepared()
     }
 
-    /// Prepares evaluated records. They are logged, and durable in mode `interval` too. The exclusive locks of `holder`
-    /// are kept until the transaction is resolved. Its shared locks and predicates are released by this call. The
-    /// caller must have evaluated the records under these locks, and must hold the locks of the collections shared
+    /// Prepares evaluated records. They are logged, and durable in mode `interval` too. The exclusive locks of
+    /// `holder` are kept until the transaction is resolved. Its shared locks and predicates are released by this call.
+    /// The caller must have evaluated the records under these locks, and must hold the locks of the collections shared
     /// until this call returns. Returns the digest that a COMMIT must contain.
     ///
-    /// If `proposal` has a request id, the home's decision to commit executes the request. Each participant stores its part of
-    /// the result.
+    /// If `proposal` has a request id, the primary's decision to commit executes the request. Each participant stores
+    /// its part of the result.
     ///
     /// After an error, this call has prepared nothing, and the locks of `holder` are released. Errors:
     /// - `conflict` if the transaction is decided, has ended, or is prepared with other records;
@@ -167,13 +167,13 @@ impl Participant<'_> {
         }
     }
 
-    /// Decides a transaction. Must be called on its home shard. Returns the first decision in the log, which may differ
-    /// from the requested one. COMMIT needs all participants in ascending order with their digests. ABORT should name
-    /// the known participants, so that they can be informed later.
+    /// Decides a transaction. Must be called on its primary shard. Returns the first decision in the log, which may
+    /// differ from the requested one. COMMIT needs all participants in ascending order with their digests. ABORT
+    /// should name the known participants, so that they can be informed later.
     ///
     /// Errors:
-    /// - `conflict` if this is not the home shard, or if a COMMIT is not prepared here, names other participants than the
-    ///   Prepare, or belongs to a request that was executed before;
+    /// - `conflict` if this is not the primary shard, or if a COMMIT is not prepared here, names other participants
+    ///   than the Prepare, or belongs to a request that was executed before;
     /// - `transaction_expired` if the outcome is no longer stored.
     pub fn decide(
         self,
@@ -190,8 +190,8 @@ impl Participant<'_> {
     /// Returns the decision for a participant that has been waiting for it too long. If there is no decision yet,
     /// decides ABORT.
     ///
-    /// If the home has forgotten all transactions of that time, there never was a decision, because a decision is kept
-    /// until every participant has resolved. There will not be one either, so the answer is ABORT and nothing is
+    /// If the primary has forgotten all transactions of that time, there never was a decision, because a decision is
+    /// kept until every participant has resolved. There will not be one either, so the result is ABORT and nothing is
     /// logged. This conclusion is valid only for a participant that still has the transaction prepared.
     pub fn decide_for_prepared(self, asking: &PreparedInfo) -> Result<(Verdict, i64)> {
         let PrepareTerms { txn, attempt, own, participants, .. } = &asking.terms;
@@ -204,12 +204,13 @@ impl Participant<'_> {
         }
     }
 
-    /// Returns outcome and time of a transaction, if this shard knows them. On the home shard, this is the decision.
+    /// Returns outcome and time of a transaction, if this shard knows them. On the primary shard, this is the
+    /// decision.
     pub fn decision(self, txn: TxnId) -> Option<(Verdict, i64)> {
         self.shard.current().two_phase.verdict(txn)
     }
 
-    /// Ends a transaction on this shard with the decision that its home made at `decided_us`. Its records become
+    /// Ends a transaction on this shard with the decision that its primary made at `decided_us`. Its records become
     /// visible together, or are dropped, and its locks are released. Repeating the call has no effect and returns the
     /// same result. An ABORT of a transaction that is not prepared here makes a late Prepare fail. Fails with
     /// `conflict` if the transaction has another outcome, or cannot be committed here.
@@ -217,8 +218,8 @@ impl Participant<'_> {
         self.shard.commit(Work::TwoPhase(Request::Resolve { txn, verdict, decided_us }))
     }
 
-    /// Notes that every participant has resolved the transaction. The home then replaces the decision by a tombstone,
-    /// for late requests. Fails with `conflict` if the home itself has not resolved it.
+    /// Records that every participant has resolved the transaction. The primary then replaces the decision by a
+    /// tombstone, for late requests. Fails with `conflict` if the primary itself has not resolved it.
     pub fn acknowledge(self, txn: TxnId) -> Result<()> {
         self.shard.commit(Work::TwoPhase(Request::Acknowledge(txn))).map(drop)
     }
@@ -237,7 +238,7 @@ impl Participant<'_> {
         self.shard.commit_each(works.collect())
     }
 
-    /// Returns the prepared transactions, oldest first. If one is old, its home should be asked for the decision.
+    /// Returns the prepared transactions, oldest first. If one is old, its primary should be asked for the decision.
     pub fn prepared(self) -> Vec<PreparedInfo> {
         let state = self.shard.snapshot();
         state.two_phase.prepared().into_iter().map(|prepared| prepared.info()).collect()
@@ -322,7 +323,8 @@ impl Participant<'_> {
             Err(refusal) => Ok(Err(refusal)),
             Ok(false) => Ok(Ok(Committed::default())),
             Ok(true) => {
-                // The home checks this when it decides. But it may have been another one when the request was executed.
+                // The primary checks this when it decides. But it may have been another one when the request was
+                // executed.
                 if let Some(request) = draft.request.filter(|_| draft.terms.home != draft.terms.own)
                     && let Err(refusal) = stage.check_request(commit_state, &request)
                 {
@@ -437,8 +439,8 @@ impl Participant<'_> {
         Ok(ended)
     }
 
-    /// Releases the locks of ended transactions and wakes the threads that wait for them. Called after the new state is
-    /// published.
+    /// Releases the locks of ended transactions and wakes the threads that wait for them. Called after the new state
+    /// is published.
     pub(in crate::shard) fn let_go(self, ended: &[TxnId]) {
         if ended.is_empty() {
             return;

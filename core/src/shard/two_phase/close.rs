@@ -1,9 +1,10 @@
-//! Committing a transaction at its home with one batch: Prepare, Decide and Resolve. All other participants have prepared
-//! before. So the commit needs one agreement of the home instead of three, and the home's records are visible at once.
+//! Commits a transaction at its primary with one batch: Prepare, Decide and Resolve. All other participants have
+//! prepared before. So the commit needs one Raft round of the primary instead of three, and its records are visible at
+//! once.
 //!
-//! All checks pass before the first entry is staged, because a staged entry cannot be withdrawn. Replicas apply the batch
-//! as a whole. After a crash, the log of a single database can end within the batch. Then the transaction is prepared or
-//! decided, and ends like any other one.
+//! All checks pass before the first entry is staged, because a staged entry cannot be withdrawn. Replicas apply the
+//! batch as a whole. After a crash, the log of a single database can end within the batch. Then the transaction is
+//! prepared or decided, and ends like any other one.
 
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ use crate::shard::commit::entry::Proposal;
 use crate::shard::commit::stage::Stage;
 use crate::shard::commit::state::CommitState;
 
-/// The home's part of a transaction that all others have prepared.
+/// The primary's part of a transaction that all others have prepared.
 #[derive(Debug)]
 pub struct NewClose {
     new: NewPrepare,
@@ -33,8 +34,9 @@ impl NewClose {
 }
 
 impl Participant<'_> {
-    /// Commits a transaction. Must be called on its home shard, which has not prepared it. `others` contains the digests of
-    /// all other participants, sorted by shard. The conditions of [`Participant::prepare`] apply to the records and their locks.
+    /// Commits a transaction. Must be called on its primary shard, which has not prepared it. `other_votes` contains
+    /// the digests of all other participants, sorted by shard. The conditions of [`Participant::prepare`] apply to the
+    /// records and their locks.
     ///
     /// Returns the time of the records, which the other participants need as time of the decision, and their sequence
     /// numbers. Repeating the call after a commit has no effect and returns the same result. Errors:
@@ -56,7 +58,7 @@ impl Participant<'_> {
         self.shard.commit(Work::TwoPhase(Request::Close(Box::new(NewClose { new, shares }))))
     }
 
-    /// Checks a Close and stages its three entries. The inner error rejects it.
+    /// Checks a [`NewClose`] and stages its three entries. The inner error rejects it.
     pub(super) fn stage_close(
         self,
         commit_state: &mut CommitState,

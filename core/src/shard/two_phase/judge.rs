@@ -118,8 +118,8 @@ impl TwoPhase {
         }
     }
 
-    /// Checks that the home may prepare, commit and resolve a transaction at once. Returns the stored result if it was
-    /// committed before.
+    /// Checks that the primary may prepare, commit and resolve a transaction at once. Returns the stored result if it
+    /// was committed before.
     pub(super) fn judge_close(
         &self,
         draft: &Draft,
@@ -186,7 +186,7 @@ impl TwoPhase {
 }
 
 impl Prepared {
-    /// Whether this shard is the home of the transaction.
+    /// Whether this shard is the primary of the transaction.
     fn is_home(&self) -> bool {
         self.terms.home == self.terms.own
     }
@@ -203,7 +203,8 @@ fn decided_elsewhere(terms: &PrepareTerms) -> Error {
     conflict(format!("transaction {} is decided by shard {}, not here", terms.txn, terms.home))
 }
 
-/// Checks that a COMMIT names exactly the participants of the Prepare, each with a digest. That of this shard is `digest`.
+/// Checks that a COMMIT names exactly the participants of the Prepare, each with a digest. That of this shard is
+/// `digest`.
 fn check_shares(terms: &PrepareTerms, digest: &Hash, attempt: u32, shares: &[Share]) -> Result<()> {
     if attempt != terms.attempt {
         return Err(conflict(format!(

@@ -18,8 +18,8 @@ pub trait LockHolder: Debug + Send {
 /// Manages the locks of prepared transactions.
 pub trait LockKeeper: Debug + Send + Sync {
     /// Acquires `locks` exclusively for a prepared transaction that was not evaluated on this node. Never waits: calls
-    /// that hold one of them lose it, because a new leader does not know them. Returns the number needed to release the
-    /// locks. An error indicates a bug, because two prepared transactions never hold the same lock.
+    /// that hold one of them lose it, because a new leader does not know them. Returns the number needed to release
+    /// the locks. An error indicates a bug, because two prepared transactions never hold the same lock.
     fn adopt(&self, locks: &[u64]) -> Result<u64>;
 
     /// Releases the locks with this number.

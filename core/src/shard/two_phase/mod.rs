@@ -1,49 +1,49 @@
 //! Two-phase commit for transactions over several shards. This module implements the part of a participant, and of the
-//! home, which is the participant whose log contains the decision. The coordinator, which drives the protocol, is
+//! primary, which is the participant whose log contains the decision. The coordinator, which drives the protocol, is
 //! elsewhere and keeps no state of its own.
 //!
 //! ```text
-//!   coordinator            home shard                   other participants
+//!   coordinator           primary shard                 other participants
 //!       │ evaluate, lock ───►│◄────────────────────────────►│
 //!       │ prepare ──────────►│ Prepare ── locks stay        │ Prepare ── locks stay
 //!       │◄─────────── digest │                       digest │
 //!       │ decide(digests) ──►│ Decide: the first one counts │
-//!       │   ⇒ answers its client                            │
+//!       │   ⇒ responds to its client                        │
 //!       │ resolve ──────────►│ Resolve ── visible or gone   │ Resolve ── visible or gone
 //!       │ acknowledge ──────►│ Acknowledge: a tombstone     │
 //! ```
 //!
-//! Usually the coordinator prepares the other participants first, and then *closes* the transaction at the home. One batch
-//! of the home contains its Prepare, Decide and Resolve (`close.rs`).
+//! Usually the coordinator prepares the other participants first, and then commits the transaction at the primary. One
+//! batch of the primary contains its Prepare, Decide and Resolve (`close.rs`).
 //!
 //! Rules:
 //! - **Each step is checked before it is logged** (`judge.rs`), against the state after all earlier log entries. A
 //!   rejected step is never logged, and a logged step is never rejected. Applying a step twice has no effect
 //!   (`state.rs`, a pure function). So a transaction is prepared as soon as its Prepare is in the log.
-//! - **The first Decide in the home's log is the decision**, no matter which client or shard sent it. COMMIT requires
-//!   that the home has prepared the transaction, and the digest of every participant, so no participant can be missing.
-//!   ABORT has no requirements. Any participant that has waited long enough may request it, so a crashed coordinator
-//!   blocks no other client.
-//! - **A request is executed by the decision to commit.** The home's Prepare contains its id. A repeated request gets
-//!   the stored result, and waits for the records if they are not visible yet (`shard/commit/requests.rs`).
+//! - **The first Decide in the primary's log is the decision**, no matter which client or shard sent it. COMMIT
+//!   requires that the primary has prepared the transaction, and the digest of every participant, so no participant
+//!   can be missing. ABORT has no requirements. Any participant that has waited long enough may request it, so a
+//!   crashed coordinator blocks no other client.
+//! - **A request is executed by the decision to commit.** The primary's Prepare contains its id. A repeated request
+//!   gets the stored result, and waits for the records if they are not visible yet (`shard/commit/requests.rs`).
 //! - **Resolve assigns sequence numbers and a time when it is logged.** The time is not earlier than the decision, and
 //!   later than that of every earlier group of entries. Everything else in the records was fixed by the Prepare:
 //!   salts, bodies, commitments and revisions. After that, the records are a normal batch.
-//! - **The home keeps a decision until every participant has resolved.** After that it keeps a tombstone for
-//!   `TOMBSTONE_MS`, which rejects late messages. Tombstones expire by the times in the log and not by a clock. At most
-//!   `TOMBSTONES_MAX` are kept.
+//! - **The primary keeps a decision until every participant has resolved.** After that it keeps a tombstone for
+//!   `TOMBSTONE_MS`, which rejects late messages. Tombstones expire by the times in the log and not by a clock. At
+//!   most `TOMBSTONES_MAX` are kept.
 //! - **Forgetting outcomes is safe.** The id of a transaction contains its start time (UUIDv7). A shard that forgets
-//!   outcomes remembers the latest start time among them, and rejects every later Prepare of a transaction that started
-//!   at or before this time, and every Decide unless the transaction is still prepared. Otherwise a message that is
-//!   older than all tombstones could start a finished transaction again.
+//!   outcomes remembers the latest start time among them, and rejects every later Prepare of a transaction that
+//!   started at or before this time, and every Decide unless the transaction is still prepared. Otherwise a message
+//!   that is older than all tombstones could start a finished transaction again.
 //!
-//! **Locks.** The coordinator sends a Prepare after all operations of the transaction were executed on all shards, with
-//! all locks held. So the transaction has passed its lock point (Eswaran et al., 1976) and needs no more locks. Shared
-//! locks and predicates are released as soon as the Prepare is logged. Only exclusive locks are logged, and a restart
-//! acquires them again, because they protect the data that will change. The lock manager is not part of the replicated
-//! state. It is in a module that uses this one, so it is accessed through [`LockHolder`] and [`LockKeeper`]. Every
-//! replica holds the locks of prepared transactions, so the next leader has them at once. It takes them from calls that
-//! it has begun as a former leader.
+//! **Locks.** The coordinator sends a Prepare after all operations of the transaction were executed on all shards,
+//! with all locks held. So the transaction has passed its lock point (Eswaran et al., 1976) and needs no more locks.
+//! Shared locks and predicates are released as soon as the Prepare is logged. Only exclusive locks are logged, and a
+//! restart acquires them again, because they protect the data that will change. The lock manager is not part of the
+//! replicated state. It is in a module that uses this one, so it is accessed through [`LockHolder`] and
+//! [`LockKeeper`]. Every replica holds the locks of prepared transactions, so the next leader has them at once. It
+//! takes them from calls that it has begun as a former leader.
 //!
 //! **Readers.** A transaction is committed, and its client informed, when the decision is logged. Some participants
 //! resolve it later. A read that meets one of its keys in between waits, or fails

@@ -41,7 +41,7 @@ pub enum Reach<'a> {
 }
 
 impl TwoPhase {
-    /// Returns a prepared transaction that writes data covered by `reach`.
+    /// Returns a prepared transaction that writes data covered by `scope`.
     pub fn in_the_way(&self, id: CollectionId, reach: Reach<'_>) -> Option<TxnId> {
         if !self.has_prepared() || bug!("read_past_prepared") {
             return None;
@@ -80,7 +80,7 @@ pub struct Readers<'a> {
 
 impl Readers<'_> {
     /// Returns the newest view of the live collection `name`, after waiting for all prepared transactions that write
-    /// data covered by `reach`. Fails with `lock_timeout` if one of them is not decided in time.
+    /// data covered by `scope`. Fails with `lock_timeout` if one of them is not decided in time.
     pub fn settled_view(self, name: &str, reach: Reach<'_>) -> Result<View> {
         {
             let state = self.shard.current();
@@ -107,8 +107,8 @@ impl Readers<'_> {
         })
     }
 
-    /// Calls `read` with the view that [`Readers::settled_view`] returns. Usually it does not clone the view, because the
-    /// reference counts of a clone are written by all threads that read.
+    /// Calls `read` with the view that [`Readers::settled_view`] returns. Usually it does not clone the view, because
+    /// the reference counts of a clone are written by all threads that read.
     pub fn read_settled<T>(
         self,
         name: &str,
@@ -150,8 +150,8 @@ impl Readers<'_> {
 
     /// Returns the newest state after the end of all transactions that are prepared in `state` and write to a range of
     /// keys. Returns `state` itself if there are none. For a reader that has registered a predicate and taken `state`
-    /// afterwards: the predicate keeps later transactions from changing the range, so the reader need not wait for them.
-    /// Fails with `lock_timeout` if one is not decided before `deadline_us`.
+    /// afterwards: the predicate keeps later transactions from changing the range, so the reader need not wait for
+    /// them. Fails with `lock_timeout` if one is not decided before `deadline_us`.
     pub fn after_prepared(
         self,
         state: Arc<ShardState>,
@@ -169,15 +169,16 @@ impl Readers<'_> {
         self.after_end_of(&met, deadline_us)
     }
 
-    /// Returns the newest state after the end of all transactions that are prepared now. Their homes may have acknowledged them already.
+    /// Returns the newest state after the end of all transactions that are prepared now. Their primaries may have
+    /// acknowledged them already.
     pub fn after_all_prepared(self) -> Result<Arc<ShardState>> {
         let met =
             self.shard.snapshot().two_phase.prepared().iter().map(|met| met.terms.txn).collect();
         self.after_end_of(&met, self.patience_end_us())
     }
 
-    /// Returns the newest state as soon as none of these transactions is prepared any more. Fails with `lock_timeout` if
-    /// one is not decided before `deadline_us`.
+    /// Returns the newest state as soon as none of these transactions is prepared any more. Fails with `lock_timeout`
+    /// if one is not decided before `deadline_us`.
     pub(in crate::shard) fn after_end_of(
         self,
         met: &BTreeSet<TxnId>,
@@ -218,7 +219,7 @@ impl Readers<'_> {
         self.shard.env.host.clock.monotonic_us()
     }
 
-    /// Calls `look` with the newest state until it returns a value instead of a transaction to wait for.
+    /// Calls `poll` with the newest state until it returns a value instead of a transaction to wait for.
     fn settled<T>(
         self,
         deadline_us: u64,

@@ -32,14 +32,20 @@ pub struct Tombstone {
 /// All transactions that this shard knows.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TwoPhase {
+    /// The transactions that wait for their decision.
     prepared: OrdMap<TxnId, Arc<Prepared>>,
     /// The transaction that has prepared a write to each key. There is at most one, because it holds the key's lock
     /// exclusively.
     keys: OrdMap<(CollectionId, Bytes), TxnId>,
+    /// The encoded size of all prepared transactions.
     prepared_bytes: u64,
+    /// The decisions that some participant has not resolved yet.
     decisions: OrdMap<TxnId, Arc<Decision>>,
+    /// The outcomes of ended transactions.
     tombstones: OrdMap<TxnId, Arc<Tombstone>>,
+    /// The creation time and the id of each tombstone.
     by_age: OrdSet<(i64, TxnId)>,
+    /// The latest start time of a transaction whose tombstone has expired.
     floor_ms: u64,
 }
 
@@ -76,7 +82,7 @@ pub enum Effect {
     Nothing,
     /// The transaction keeps its locks from now on.
     Prepared,
-    /// The home has decided to commit these records. They are not visible yet.
+    /// The primary has decided to commit these records. They are not visible yet.
     Committing(Arc<Prepared>),
     /// The transaction has ended. If it is committed, its records have to be applied with these sequence numbers.
     Ended(Arc<Prepared>, Resolve),

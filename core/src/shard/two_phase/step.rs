@@ -1,4 +1,5 @@
-//! Log entries of two-phase commit and their encoding (`docs/internals/format/shard.md`). All integers are little-endian.
+//! Log entries of two-phase commit and their encoding (`docs/internals/format/shard.md`). All integers are
+//! little-endian.
 //!
 //! - Prepare: `3, txn 16, attempt u32, home u32, own u32, time_us i64, participants u16 + u32 each, locks u32 + u64
 //!   each, has_request u8`, the request id (36 bytes, if there is one), and then a batch entry whose time and sequence
@@ -37,7 +38,7 @@ pub fn is_tag(tag: u8) -> bool {
 pub enum Step {
     /// The records are prepared and wait for the decision.
     Prepare(Arc<Prepared>),
-    /// The decision. Logged only by the home shard.
+    /// The decision. Logged only by the primary shard.
     Decide(TxnId, Arc<Decision>),
     /// The records become visible or are dropped.
     Resolve(Resolve),
@@ -55,7 +56,7 @@ pub enum Step {
 pub struct Resolve {
     /// The transaction.
     pub txn: TxnId,
-    /// The decision of the home shard.
+    /// The decision of the primary shard.
     pub verdict: Verdict,
     /// Commit time of the records, in microseconds since the epoch.
     pub time_us: i64,

@@ -77,7 +77,7 @@ pub struct Share {
 }
 fields!(Share { shard, digest });
 
-/// The decision of the home shard.
+/// The decision of the primary shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision {
     /// The outcome.

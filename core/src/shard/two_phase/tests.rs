@@ -69,7 +69,7 @@ fn prepare(number: u64, own: u32, keys: &[&str]) -> Step {
     Step::Prepare(prepared(number, own, keys))
 }
 
-/// The Prepare of a client's request at its home.
+/// The Prepare of a client's request at its primary.
 fn prepare_for_request() -> Step {
     let request = Mark { lane: [3; 16], number: 7, digest: 8, keep_seconds: 9 };
     let proposal = proposal(txn(1), &["a"]).named(Some(request));

@@ -1,18 +1,19 @@
 //! The file of a restart point: its content, its format, and replacing it atomically.
 //!
-//! Format: header 64 (kind 6, owner database id, number shard), `body_len u32, crc32c u32` of the body, then the
-//! body. The body is `applied u64, last_time_us i64, clean u8, log generation u64, log offset u64, count u32`, then per
+//! Format: header 64 (kind 6, owner database id, number shard), `body_len u32, crc32c u32` of the body, then the body.
+//! The body is `applied u64, last_time_us i64, clean u8, log generation u64, log offset u64, count u32`, then per
 //! collection `id 16` and its ledger position. Optional sections follow. Each has a flag among the incompatible
 //! features in the header. They are stored in this order:
 //! - feature 2, signed checkpoints: `count u32`, then per collection `id 16, size u64, root 32`;
 //! - feature 4, results of requests: see `encode_requests`;
 //! - feature 8, the folder is a copy: `state u8, incarnation u64`;
 //! - feature 16, the node belongs to a cluster: see `replica/member.rs`;
-//! - feature 32, there are erased records: `count u32`, then per collection `id 16, removed_seq u64, runs u32`, and per
-//!   run of lost erasures `first u64, last u64`;
+//! - feature 32, there are erased records: `count u32`, then per collection `id 16, removed_seq u64, runs u32`, and
+//!   per run of lost erasures `first u64, last u64`;
 //! - feature 64, the database has several groups: `count u32`, then the number of each other group as `u32`;
 //! - feature 128, the folder is one of these groups: `database id 16, group u32`;
-//! - feature 256, a backup of several groups: `count u32`, then per collection of the other groups `length u32` and its descriptor;
+//! - feature 256, a backup of several groups: `count u32`, then per collection of the other groups `length u32` and
+//!   its descriptor;
 //! - feature 512, a light replica of group 0: no content;
 //! - feature 1024, the mark of the clock: `seen_us i64, doubted_us i64, since_us i64, withheld_us i64, uptime_us u64`;
 //! - feature 2048, a partial backup: the three lists of [`Partial`], each after its `count u32`;
@@ -67,7 +68,7 @@ const FEATURE_PARTIAL: u32 = 2048;
 /// Collections can have runs of maps.
 const FEATURE_MAPS: u32 = 4096;
 
-/// What a state of a backup lacks, because groups were left out.
+/// The groups and collections that a backup has skipped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Partial {
     /// The numbers of these groups.
@@ -80,7 +81,7 @@ pub struct Partial {
 
 fields!(Partial { groups, names, earlier });
 
-/// The place of a folder with one group of a database.
+/// Identifies the database and the group to which the folder of a shard belongs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartOf {
     /// The id of the database, which is that of the system collection of group 0.
@@ -99,7 +100,7 @@ pub enum Copied {
     /// A restore that has not copied everything yet.
     Unfinished,
     /// A restored database with all its ledgers. The next opening rebuilds tables and indexes, and starts the given
-    /// incarnation of each log.
+    /// generation of each log.
     Whole {
         /// Number of the new log among the logs with the same name.
         incarnation: u64,
@@ -130,7 +131,7 @@ impl Field for Copied {
     }
 }
 
-/// A collection with erased records: the value of `removed`, and the runs of its lost erasures.
+/// A collection with erased records: its value in `removed_seqs`, and the runs of its lost erasures.
 type Removed = (CollectionId, u64, Vec<(u64, u64)>);
 
 fields!(Position { generation, offset });
@@ -162,19 +163,20 @@ pub struct RestartPoint {
     /// For each collection with erased records, the first erasure leaf whose documents may still be in files, as of
     /// `applied` or later. The log does not count.
     pub removed: BTreeMap<CollectionId, u64>,
-    /// After a restore of an earlier state: records whose erasures are in the blocks that were left out. The next opening
-    /// logs them again. All positions mean that the collection was purged since.
+    /// After a restore of an earlier state: records whose erasures are in the blocks that were left out. The next
+    /// opening logs them again. All positions mean that the collection was purged since.
     pub lost_erasures: BTreeMap<CollectionId, Positions>,
     /// The numbers of the other groups of the database, in ascending order. Only group 0 has them.
     pub groups: Vec<u32>,
-    /// The place of this group. `None` for group 0.
+    /// The database to which this group belongs, and its number there. `None` for group 0.
     pub part_of: Option<PartOf>,
-    /// In a backup: the collections that were in other groups than 0. The first opening after a restore records them in the
-    /// system collection.
+    /// In a backup: the collections that were in other groups than 0. The first opening after a restore records them
+    /// in the system collection.
     pub described: Vec<Descriptor>,
     /// Whether this is a light replica of group 0 (`shard/replica/light.rs`).
     pub is_light: bool,
-    /// When the database last ran, and its doubt about the clock. `None` if it has no doubt and ran until its last commit.
+    /// When the database last ran, and any clock jump that it distrusts. `None` if it trusts the clock and ran until
+    /// its last commit.
     pub clock: Option<ClockMark>,
     /// In a backup: what its state lacks. `None` if it is complete.
     pub partial: Option<Partial>,

@@ -12,7 +12,7 @@ fn options(disk: &SimDisk) -> Options {
     Options::new().host(Host::simulated(Arc::new(disk.clone()), SimClock::new(0), 1))
 }
 
-/// The files and folders that are synced while `act` runs.
+/// The files and folders that are synced while `action` runs.
 fn syncs(disk: &SimDisk, act: impl FnOnce()) -> Vec<String> {
     disk.record_trace(true);
     act();

@@ -48,8 +48,9 @@ struct Begun {
 /// The blocks that one call of the sealer writes.
 pub(super) struct Ahead<'p> {
     pipeline: Pipeline<'p, Draft, Result<PreparedBlock>>,
-    /// The large blocks that are not in the pipeline yet, in the order of their turns.
+    /// The large blocks that are not in the pipeline yet, in the order in which they are written.
     waiting: VecDeque<Draft>,
+    /// The blocks in the pipeline, oldest first.
     begun: VecDeque<Begun>,
 }
 
@@ -60,7 +61,8 @@ impl Ahead<'_> {
         queued: &[CollectionId],
         write: impl FnOnce(&mut Ahead<'_>) -> T,
     ) -> T {
-        // The writer keeps a processor for itself, unless the sealer is so far behind that the writer would soon have to wait.
+        // The writer keeps a processor for itself, unless the sealer is so far behind that the writer would soon have
+        // to wait.
         let is_behind = cx.env.pending.is_over(cx.env.tuning.pending_bytes_max() / 2);
         let all = Workers::of(&cx.env.host);
         let available = if is_behind { all.count() } else { all.count() - 1 };
@@ -71,7 +73,7 @@ impl Ahead<'_> {
         })
     }
 
-    /// Returns the block of `job`, whose turn has come.
+    /// Returns the prepared block of `job`, which is the next one to write.
     pub fn take(
         &mut self,
         collection: &Arc<OpenCollection>,
@@ -90,7 +92,7 @@ impl Ahead<'_> {
         let Some(place) = self.begun.iter().position(is_wanted) else {
             return Draft::new(collection.clone(), job.clone()).prepare();
         };
-        // Blocks before it have lost their turn, because their collections have left the shard.
+        // Earlier blocks are discarded, because their collections have left the shard.
         self.begun.drain(..=place);
         let mut results = std::iter::from_fn(|| self.pipeline.pop());
         results.nth(place).expect("each block that was begun is in the pipeline")

@@ -1,5 +1,5 @@
-//! Two collections get the same records, but only one has columns. All questions must have the same answers, also if these
-//! are errors.
+//! Two collections get the same records, but only one has columns. All queries must have the same results, also if
+//! these are errors.
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -213,7 +213,7 @@ fn one(name: &str, value: impl Into<Value>) -> Object {
     Object::from_iter([(name, value.into())])
 }
 
-/// The answers to some questions, as text.
+/// Runs the random queries of `seed`, and returns the description and the result of each as text.
 pub(super) fn answers(records: &Collection, seed: u64) -> Vec<(String, Result<String>)> {
     let dice = &mut Dice(StdRng::seed_from_u64(seed));
     let filter = dice.filter(&FIELDS, 0);

@@ -168,7 +168,7 @@ fn the_name_of_a_queried_field_goes_with_its_last_record() {
             erase(&events, &Vec::from_iter(keys.iter().map(String::as_str))).unwrap();
             db.settle().map(|()| has_secret(&disk)).unwrap()
         };
-        // One value is too rare for the offer of an import.
+        // One value is too rare for the sample of an import.
         assert!(erase_some(0..29));
         assert_eq!(ask(), [path.as_str()]);
         assert!(!erase_some(29..30));

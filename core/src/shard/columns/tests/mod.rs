@@ -1,5 +1,5 @@
-//! Tests of column files. `answers.rs` compares results with and without them, and `lives.rs` follows the files through
-//! erasures, damage and crashes. `workers.rs` compares results with one thread and with several.
+//! Tests of column files. `answers.rs` compares results with and without them, and `lives.rs` follows the files
+//! through erasures, damage and crashes. `workers.rs` compares results with one thread and with several.
 
 mod answers;
 mod lives;

@@ -1,4 +1,5 @@
-//! One folder is opened with one processor and with five. All queries must have the same results, and the same error messages.
+//! One folder is opened with one processor and with five. All queries must have the same results, and the same error
+//! messages.
 
 use std::io;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use crate::{CollectionOptions, Db};
 /// Queries get helpers only after some stripes.
 const RECORDS: i64 = 10 * ROWS as i64;
 
-/// A machine that counts the helpers of its jobs.
+/// A host with a fixed number of processors, which counts the helper threads that queries start.
 #[derive(Debug)]
 struct Machine {
     processors: usize,

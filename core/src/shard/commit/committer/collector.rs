@@ -1,8 +1,8 @@
 //! The role of the committer for a thread that collects the writes of many clients, as a server does.
 //!
-//! An ordinary writer evaluates its write first, and then waits for the group in progress. A collector that did the same
-//! would leave out all writes that arrive during this wait. So it waits first, and evaluates when it has the role. Its groups
-//! include the work of all ordinary writers that wait.
+//! An ordinary writer evaluates its write first, and then waits for the group in progress. A collector that did the
+//! same would leave out all writes that arrive during this wait. So it waits first, and evaluates when it has the
+//! role. Its groups include the work of all ordinary writers that wait.
 
 use std::sync::Arc;
 
@@ -13,8 +13,8 @@ use crate::shard::commit::ticket::{Role, Ticket};
 
 /// The role of the committer. Dropping it passes the role on.
 ///
-/// No other thread commits meanwhile. So the holder must not wait for locks, for background work or for the archive, and must
-/// not call [`Shard::commit`].
+/// No other thread commits meanwhile. So the holder must not wait for locks, for background work or for the archive,
+/// and must not call [`Shard::commit`].
 pub struct Collector<'a> {
     shard: &'a Shard,
     /// False after a panic in a group, which has passed the role on.

@@ -1,7 +1,7 @@
 //! A batch: the records of one operation or transaction, in one or more collections.
 //!
-//! Encoding: `1 (8 if it has an erasure), time_us i64, parts u16`, then per part `collection 16, first_seq u64, count u32` and its records. See
-//! `record.rs` for the encoding of a record.
+//! Encoding: `1 (8 if it has an erasure), time_us i64, parts u16`, then per part `collection 16, first_seq u64, count
+//! u32` and its records. See `record.rs` for the encoding of a record.
 
 use bytes::Bytes;
 
@@ -61,7 +61,8 @@ pub(in crate::shard) fn decode_batch(payload: Bytes, txn: Option<[u8; 16]>) -> R
     Ok(Batch { time_us, txn, parts, payload: payload.clone() })
 }
 
-/// Returns a batch with only the part of the collection `id`, which must have no erasures. Returns `None` without such a part.
+/// Returns a batch with only the part of the collection `id`, which must have no erasures. Returns `None` without such
+/// a part.
 pub(super) fn only_part(payload: &Bytes, id: CollectionId) -> Result<Option<Bytes>> {
     let mut reader = Reader { bytes: payload, at: 0 };
     let (_tag, time_us, count): (u8, i64, u16) = reader.get()?;

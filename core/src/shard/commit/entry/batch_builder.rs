@@ -47,7 +47,7 @@ impl BatchBuilder {
         BatchBuilder { actor, ..self }
     }
 
-    /// Begins the records of the collection of `collection`. Call this at most once per collection.
+    /// Begins the records of `collection`. Call this at most once per collection.
     pub fn part_of(&mut self, collection: &OpenCollection) {
         self.part(collection.id);
         self.has_personal_keys = collection.has_personal_keys;

@@ -1,5 +1,5 @@
-//! An evaluated batch that is not logged yet. The committer checks its permit and its request id, and fills in the time
-//! and the sequence numbers.
+//! An evaluated batch that is not logged yet. The committer checks its permit and its request id, and fills in the
+//! time and the sequence numbers.
 
 use bytes::Bytes;
 
@@ -108,8 +108,8 @@ impl Proposal {
         Batch { time_us, txn: self.txn, parts: self.parts, payload: Bytes::from(self.payload) }
     }
 
-    /// Returns the batch for a Prepare. The record counts are filled in. Time and sequence numbers stay empty until the
-    /// transaction commits (see [`Proposal::of_staged`]).
+    /// Returns the batch for a Prepare. The record counts are filled in. Time and sequence numbers stay empty until
+    /// the transaction commits (see [`Proposal::of_staged`]).
     pub fn stage(mut self) -> (Vec<u8>, Vec<Part>) {
         let count = (self.parts.len() as u16).to_le_bytes();
         self.payload[PARTS_OFFSET..PARTS_OFFSET + 2].copy_from_slice(&count);

@@ -3,12 +3,12 @@
 //! Encoding: `kind u8, flags u8, key_len u16, body_len u32, salt 16`, then the fields selected by the flags: `revision
 //! u64 (1), prev_seq u64 (2), schema u32 (4), actor_len u16 + actor (8)`, then key and document.
 //!
-//! In a collection with personal keys, the body of a leaf contains the key (`proof/leaf/keyed.rs`). Then the flag 16 is set, and
-//! the bytes that precede the key in such a body precede it here too. So the body is in one piece.
+//! In a collection with personal keys, the body of a leaf contains the key (`proof/leaf/keyed.rs`). Then the flag 16
+//! is set, and the bytes that precede the key in such a body precede it here too. So the body is in one piece.
 //!
 //! The commitment of a record is not logged. It is computed from salt and body when the record's block is written. The
-//! exception is an erased record that arrives from another group. It has the flag 32, zeros as salt and document, and its
-//! commitment (32 bytes) after the document.
+//! exception is an erased record that arrives from another group. It has the flag 32, zeros as salt and document, and
+//! its commitment (32 bytes) after the document.
 
 use std::ops::Range;
 
@@ -210,7 +210,7 @@ impl Slot {
         if self.is_key_in_body() { keyed_head(self.key_len).1 } else { 0 }
     }
 
-    /// Returns the place of the leaf's body: the document, or the key and the document.
+    /// Returns the byte range of the leaf's body: the document, or the key and the document.
     fn body_range(&self) -> Range<usize> {
         let document = self.document_range();
         match self.is_key_in_body() {

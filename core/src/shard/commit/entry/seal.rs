@@ -2,8 +2,8 @@
 //! cost one sync when their timers expire or the log must be freed.
 //!
 //! A seal repeats the newest header that its author knew, not always the previous one. A block is hashed in the
-//! background while writers fill the next one. If each seal needed the previous header, every writer would wait for the
-//! sealer. Replicas that differ are still detected, a block or two later.
+//! background while writers fill the next one. If each seal needed the previous header, every writer would wait for
+//! the sealer. Replicas that differ are still detected, a block or two later.
 //!
 //! Encoding: `2, count u16`, then per seal `collection 16, first_seq u64, count u64, timestamp_us i64, head_known u8,
 //! head_id u64, head_hash 32`.

@@ -9,13 +9,13 @@ use blockdb_test_support::wait;
 use crate::host::supervision::{self, MemoryPermit, Supervisor};
 use crate::{CollectionOptions, Durability, InsertMany, OnError, Options, Result, Tuning, doc};
 
-/// Counts how often a thread begins to wait. A writer that waits for the workers begins again after each look at their
-/// progress.
+/// Counts how often a thread begins to wait. A writer that waits for the workers begins again after each check of
+/// their progress.
 #[derive(Clone, Default)]
 struct WaitCounter(Arc<AtomicU64>);
 
 impl WaitCounter {
-    /// Runs `act`, and counts its waits.
+    /// Runs `action`, and counts its waits.
     fn observe<T>(&self, act: impl FnOnce() -> T) -> T {
         supervision::under(Rc::new(self.clone()), act)
     }

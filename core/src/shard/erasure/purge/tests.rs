@@ -100,8 +100,8 @@ fn marked_files(disk: &SimDisk) -> Vec<PathBuf> {
     disk.files().into_iter().filter(is_marked).collect()
 }
 
-/// The uncompressed frames of all blocks in a file, found by the magic bytes of the block heads. `docs/internals/format/ledger.md`
-/// describes the layout.
+/// The uncompressed frames of all blocks in a file, found by the magic bytes of the block heads.
+/// `docs/internals/format/ledger.md` describes the layout.
 fn frames(bytes: &[u8]) -> Vec<Vec<u8>> {
     let number = |at: usize| u32::from_le_bytes(*bytes[at..].first_chunk().unwrap()) as usize;
     let heads = bytes.windows(4).enumerate().filter(|(at, magic)| *at >= 4 && *magic == b"BLCK");

@@ -1,7 +1,7 @@
 //! Counting the values that a query could not compare, sort or add (`collection/query/left_out.rs`).
 //!
-//! The query runs on a view with [`Doubts`], which notes whether it has met such a value. An index hides the values outside
-//! of its ranges, so their places are looked up afterwards. Only then are the values counted.
+//! The query runs on a view with a [`MismatchTracker`], which records whether it has met such a value. An index hides
+//! the values outside of its ranges, so these are probed afterwards. Only then are the values counted.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,13 +16,14 @@ use crate::limits::{LEFT_OUT_RECORDS_MIN, NAMES_EXAMINED_MAX, SORT_EXAMINED_MAX}
 use crate::shard::index::Index;
 use crate::shard::state::View;
 
-/// What one query has noticed. Its workers share it.
+/// Records whether one query has met values of a mismatching type. Its workers share it.
 #[derive(Default)]
 pub struct Doubts {
     /// Whether a condition may have met a value that it cannot compare.
     is_raised: AtomicBool,
-    /// The records whose sort fields were examined.
+    /// The number of records whose sort fields were sampled.
     examined: AtomicU64,
+    /// The plan and the sampled sort values, from which the warnings are computed after the query.
     seen: Mutex<Seen>,
 }
 
@@ -53,7 +54,7 @@ impl Doubts {
         self.is_raised.store(true, Ordering::Relaxed);
     }
 
-    /// [`Filter::check`], which also notes an unfit value if there are `doubts`.
+    /// [`Filter::check`], which also flags a type mismatch if there is a `tracker`.
     #[inline]
     pub(super) fn check(doubts: Option<&Self>, filter: &Filter, of: &impl Source) -> Result<bool> {
         match doubts.filter(|doubts| !doubts.is_raised()) {
@@ -71,7 +72,7 @@ impl Doubts {
         seen.estimate = if stops_early { 0 } else { plan.estimate };
     }
 
-    /// Whether the sort fields of one more record are examined.
+    /// Counts one more record, and returns whether its sort fields are to be sampled.
     pub(super) fn examines(&self, sort: &Sort) -> bool {
         sort.paths().next().is_some()
             && self.examined.fetch_add(1, Ordering::Relaxed) < SORT_EXAMINED_MAX
@@ -93,12 +94,13 @@ impl Doubts {
 }
 
 impl View {
-    /// The view for one query whose caller wants `View::left_out`, if `is_wanted`.
+    /// Returns the view for one query. If `is_enabled`, it tracks what `View::left_out` needs.
     pub fn with_doubts(self, is_wanted: bool) -> Self {
         View { doubts: is_wanted.then(Arc::default), ..self }
     }
 
-    /// What the query on this view has left out. `subjects` are those that its result suggests.
+    /// Returns the warnings about values that the query on this view has skipped. `subjects` are the fields that its
+    /// result makes suspect.
     pub(crate) fn left_out(
         &self,
         filter: &Filter,
@@ -141,8 +143,8 @@ impl View {
         Ok(entries)
     }
 
-    /// The entry for a field that no record has, if a record that the query has examined has nearly its name, or if it is the
-    /// name of a record's own property.
+    /// Returns the warning for a field that no record has, if an examined record has a field with a similar name, or
+    /// if the name is that of a record's metadata.
     fn misspelt(&self, of: &Subject, filter: &Filter, reads_max: u64) -> Result<Option<Warning>> {
         let view = self.clone().with_all_revisions(true);
         let name = of.path.as_str();
@@ -189,8 +191,8 @@ impl View {
             || Matches::new(self, &plan, index, None, Some(1), Some(&[]))?.next()?.is_some())
     }
 
-    /// Counts the records of a subject. If this would read more than `reads_max`, it reads only so many of the newest ones.
-    /// Also returns whether the count is exact.
+    /// Counts the records of a subject. If this would read more than `reads_max`, it reads only so many of the newest
+    /// ones. Also returns whether the count is exact.
     fn count_unfit(&self, subject: &Subject, reads_max: u64) -> Result<(Option<Warning>, bool)> {
         let (mut plan, mut index) = self.plan_unfit(&subject.filter)?;
         let is_exact = plan.estimate <= reads_max || self.end_seq <= reads_max;

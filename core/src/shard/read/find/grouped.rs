@@ -42,8 +42,8 @@ impl Grouper<'_> {
 }
 
 impl View {
-    /// Returns the groups of the records that match `filter`, which replaces the filter of `aggregation`, and what
-    /// they leave out.
+    /// Returns the groups of the records that match `filter`, which replaces the filter of `aggregation`, and warnings
+    /// about skipped values.
     pub fn aggregate(
         &self,
         aggregation: &Aggregation,
@@ -66,8 +66,8 @@ impl View {
         Ok((groups, self.left_out(filter, &Sort::default(), subjects)?))
     }
 
-    /// If only the number of records and extremes of all of them are wanted, reads one record for each extreme. Returns
-    /// false if that is not possible, because no index has the order.
+    /// If the aggregation needs only the count, minima and maxima of all records, reads one record for each minimum or
+    /// maximum. Returns false if that is not possible, because no index has the order.
     fn add_extremes(
         &self,
         aggregation: &Aggregation,
@@ -168,7 +168,7 @@ impl View {
     }
 }
 
-/// Calls `act` with the document of a record that is not erased.
+/// Calls `visit` with the document of a record that is not erased.
 fn with_document(leaf: &StoredLeaf, act: impl FnOnce(&Document) -> Result<()>) -> Result<()> {
     match &leaf.slot {
         Slot::Live { body, .. } => act(&Document::from_trusted(body.clone())),

@@ -19,8 +19,8 @@ use crate::table::{Scan, TableSet};
 /// Memory of an entry of [`Seen`].
 const SEEN_BYTES: u64 = 32;
 
-/// A set of sequence numbers, with one bit for each number of a group of 64. A query holds it until the client has read
-/// the whole response, so it should rarely need a permit for much memory.
+/// A set of sequence numbers, with one bit for each number of a group of 64. A query holds it until the client has
+/// read the whole response, so it should rarely need a permit for much memory.
 #[derive(Default)]
 struct Seen {
     groups: HashMap<u64, u64>,
@@ -238,7 +238,8 @@ impl IndexScan {
         })
     }
 
-    /// Calls `visit` for the entries that match `filter`: once for successive entries with equal values, with their number.
+    /// Calls `visit` for the entries that match `filter`: once for successive entries with equal values, with their
+    /// number.
     pub fn each_value(
         &mut self,
         filter: &Filter,

@@ -29,7 +29,7 @@ use crate::shard::read::backward::Backward;
 use crate::shard::read::{KeyRange, Records};
 use crate::shard::state::View;
 
-/// So many pieces of the ledger are worth a thread.
+/// This many pieces of the ledger are worth a thread.
 const PIECES_PER_WORKER: usize = 2;
 
 pub(super) type Leaves = Box<dyn Iterator<Item = Result<StoredLeaf>> + Send>;
@@ -174,7 +174,7 @@ pub(super) struct Wanted {
 
 impl Wanted {
     /// Whether a leaf is a record that is not erased, is the newest revision of its key if required, and matches the
-    /// filter. The filter is not evaluated if `decided` is true.
+    /// filter. The filter is not evaluated if `skips_filter` is true.
     pub fn accepts(&self, view: &View, leaf: &StoredLeaf, decided: bool) -> Result<bool> {
         let (LeafKind::Record, Some(key), Slot::Live { body, .. }) =
             (leaf.kind, &leaf.key, &leaf.slot)
@@ -230,7 +230,8 @@ impl Matches {
     /// Prepares the matches of `plan`. If they come in the requested order, reading starts at the position of the
     /// record `after`. This record itself may be among the results.
     ///
-    /// A caller that needs only some `values` of the matches, in any order, may get rows of columns instead of records.
+    /// A caller that needs only some `values` of the matches, in any order, may get rows of columns instead of
+    /// records.
     pub fn new(
         view: &View,
         plan: &Plan,
@@ -362,9 +363,9 @@ impl Matches {
         }
     }
 
-    /// Lets workers read all matches, for a caller to whom their order does not matter. Each worker has a state from `start`,
-    /// and calls `read` with one piece of the matches after the other. It must read each piece to its end. Returns the states.
-    /// The error is the one that a single worker would meet first.
+    /// Lets workers read all matches, for a caller to whom their order does not matter. Each worker has a state from
+    /// `start`, and calls `read` with one piece of the matches after the other. It must read each piece to its end.
+    /// Returns the states. The error is the one that a single worker would meet first.
     pub fn share<S: Send>(
         mut self,
         workers: &Workers,
@@ -464,8 +465,8 @@ impl Matches {
         Ok(any)
     }
 
-    /// Calls `visit` with the values of all matching index entries, and with the number of entries that have them. Only for
-    /// plans of [`query::plan_values`](crate::collection::query::plan_values) that need no records.
+    /// Calls `visit` with the values of all matching index entries, and with the number of entries that have them.
+    /// Only for plans of [`query::plan_values`](crate::collection::query::plan_values) that need no records.
     pub fn each_value(
         &mut self,
         visit: impl FnMut(&IndexEntry<'_>, u64) -> Result<()>,

@@ -11,8 +11,8 @@
 //!                                                       ◄── order, limit, cursor ◄───────────┘
 //! ```
 //!
-//! Several workers share a long range of the ledger. For counts and groups, each takes whole pieces (`Matches::share`). Where
-//! the order matters, they work ahead of one reader (`scan.rs`, `sweep.rs`).
+//! Several workers share a long range of the ledger. For counts and groups, each takes whole pieces
+//! (`Matches::share`). Where the order matters, they work ahead of one reader (`scan.rs`, `sweep.rs`).
 
 mod doubts;
 mod grouped;

@@ -17,7 +17,8 @@ use crate::table::{Scan, TableSet};
 
 /// Entries that are stepped over before the tables are searched instead, which takes about as long.
 const STEPS_MAX: usize = 64;
-/// Keys of one prefix that get a list of their own. Each holds a block of every level, and is asked for every record.
+/// The number of keys of one prefix that get a list of their own. Each list holds a block of every level, and is
+/// consulted for every record.
 const PREFIX_LISTS_MAX: usize = 32;
 /// Memory of an entry of [`List::Collected`].
 const GROUP_BYTES: u64 = 32;
@@ -98,7 +99,8 @@ impl Tables {
         })
     }
 
-    /// Collects the entries of the rare keys with a prefix. Frequent keys get lists of their own, and are read on demand.
+    /// Collects the entries of the rare keys with a prefix. Frequent keys get lists of their own, and are read on
+    /// demand.
     fn list_of_prefix(&mut self, prefix: &[u8]) -> Result<List> {
         // No key contains the byte 255 after its first byte.
         let end = [prefix, &[u8::MAX]].concat();

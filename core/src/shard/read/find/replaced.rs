@@ -1,5 +1,5 @@
-//! The records that a view hides, because a later revision replaces them. Each revision names the one before it, so a pass
-//! over one column finds them all, without a lookup of keys.
+//! The records that a view hides, because a later revision replaces them. Each revision names the one before it, so a
+//! pass over one column finds them all, without a lookup of keys.
 
 use std::ops::Range;
 

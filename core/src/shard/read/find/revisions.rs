@@ -1,4 +1,5 @@
-//! Reading all revisions of the keys of a plan. The revisions of one key come oldest first, in both directions of keys.
+//! Reading all revisions of the keys of a plan. The revisions of one key come oldest first, in both directions of
+//! keys.
 
 use std::collections::VecDeque;
 use std::iter::Peekable;

@@ -1,8 +1,10 @@
-//! Reading a range of the ledger in order. In a long range, workers *sift* the next leaves: they drop those that the query
-//! does not need, and count them. The reader gets the same leaves and the same counts as if it had read alone.
+//! Reads a range of the ledger in order. In a long range, workers prefilter the next leaves in pieces: they drop those
+//! that the query does not need, and count them. The reader gets the same leaves and the same counts as if it had read
+//! alone.
 //!
-//! A worker stops at anything unusual: an error, a value that the filter cannot compare, or too many matches. The reader
-//! reads the rest of that piece itself. So it meets errors and such values in order, and only if it gets that far.
+//! A worker stops at anything unusual: an error, a value that the filter cannot compare, or too many matches. The
+//! reader reads the rest of that piece itself. So it meets errors and such values in order, and only if it gets that
+//! far.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -16,9 +18,9 @@ use crate::host::supervision;
 use crate::ledger::{Slot, StoredLeaf};
 use crate::shard::state::View;
 
-/// A scan reads so many pieces alone before workers help, because many queries end early.
+/// A scan reads this many pieces alone before workers help, because many queries end early.
 const PIECES_MIN: u64 = 4;
-/// The pieces that are sifted at a time.
+/// The maximum number of pieces that are prefiltered at a time.
 const PIECES_MAX: u64 = 16;
 /// The memory for the matches of one piece.
 const KEPT_BYTES_MAX: usize = 256 << 10;
@@ -31,7 +33,7 @@ pub(super) enum Scanned {
     Candidate(StoredLeaf),
     /// A record that matches.
     Match(StoredLeaf),
-    /// So many leaves that are not needed.
+    /// This many leaves were skipped, because the query does not need them.
     Passed(u64),
 }
 
@@ -45,7 +47,7 @@ pub(super) struct Sieve<'a> {
     pub is_shared: bool,
 }
 
-/// What a worker has made of a piece.
+/// The result of a worker for one piece.
 struct Sifted {
     steps: std::vec::IntoIter<Scanned>,
     /// The leaves after these steps.
@@ -55,11 +57,13 @@ struct Sifted {
 /// Iterates over the leaves of a range, and then over those of the next one.
 pub(super) struct Scan {
     reverse: bool,
-    /// In the order of reading: the leaves that the reader reads itself, the sifted ones, and those that were not begun.
+    /// The leaves that the reader reads itself. They come first.
     own: Option<Leaves>,
+    /// The pieces that workers have filtered. They come next.
     sifted: VecDeque<Sifted>,
+    /// The leaves that no thread has started to read.
     left: Range<u64>,
-    /// The leaves that were begun, in all ranges.
+    /// The number of leaves that were started, in all ranges.
     begun: u64,
 }
 
@@ -70,7 +74,7 @@ pub(super) fn piece_leaves(view: &View) -> u64 {
 
 /// Whether the leaves from `seq` on are on this machine. Small pieces of archived ones would need further requests.
 pub(super) fn is_local(view: &View, seq: u64) -> bool {
-    // If the ledger cannot answer, reading its leaves returns the error.
+    // If this lookup fails, reading the leaves returns the error.
     view.collection.ledger.archived_end().is_ok_and(|archived_end| archived_end <= seq)
 }
 
@@ -131,8 +135,8 @@ impl Scan {
         }
     }
 
-    /// Begins the next leaves. Workers sift at most as many as were read before, so a query that ends early does at most
-    /// twice its work.
+    /// Starts the next leaves. Workers prefilter at most as many as were read before, so a query that ends early does
+    /// at most twice its work.
     fn begin(&mut self, sieve: &Sieve<'_>) -> Result<()> {
         let view = sieve.view;
         let workers = view.collection.columns.workers();
@@ -162,9 +166,9 @@ impl Scan {
 }
 
 impl Sieve<'_> {
-    /// Fails only if the query has to end.
+    /// Filters one piece on a worker. Fails only if the query has to end.
     fn sift(&self, seqs: Range<u64>, reverse: bool) -> Result<Sifted> {
-        // The query's own doubts are for the leaves that its reader has reached.
+        // Use a separate tracker, because that of the query covers only the leaves that its reader has reached.
         let has_doubts = self.view.doubts.as_ref().is_some_and(|doubts| !doubts.is_raised());
         let view = self.view.clone().with_doubts(has_doubts);
         let mut unread = seqs.clone();

@@ -1,5 +1,5 @@
-//! Finds the rows of one stripe that match a filter, and the leaves for which its columns cannot decide. Stripes do not
-//! depend on each other, so several workers share the selector of a query.
+//! Finds the rows of one stripe that match a filter, and the leaves for which its columns cannot decide. Stripes do
+//! not depend on each other, so several workers share the selector of a query.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -16,10 +16,11 @@ use crate::error::Result;
 use crate::host::bugs::bug;
 use crate::shard::state::View;
 
-/// A stripe is scanned if more than one of so many records must be read. Each frame would be decompressed anyway.
+/// A stripe is scanned if more than one of this many records must be read. Each frame would be decompressed anyway.
 const SCANNED_FROM_ONE_IN: usize = 16;
 
-/// The leaves of one stripe that a query reads. If columns cover only some of them, the others are a span of their own.
+/// The leaves of one stripe that a query reads. If columns cover only some of them, the others are a span of their
+/// own.
 #[derive(Clone)]
 pub(super) struct Span {
     pub seqs: Range<u64>,
@@ -37,7 +38,7 @@ pub(super) struct Bound {
     pub last: Vec<u8>,
 }
 
-/// What the columns of a span have shown.
+/// The result of evaluating the filter on the columns of a span.
 pub(super) struct Selected {
     /// The fields whose columns were read.
     pub fields: Vec<Target>,
@@ -69,7 +70,7 @@ pub(super) struct Selector {
     usable: Usable,
     /// All leaves that the query reads, over all stripes.
     seqs: Range<u64>,
-    /// Found when the first stripe needs them.
+    /// The records that later revisions replace. The first worker that needs them computes them under this lock.
     replaced: Mutex<Option<Arc<Replaced>>>,
     /// The leaves that were read for lack of a column.
     missed: AtomicU64,
@@ -107,12 +108,12 @@ impl Selector {
         self.usable.of_stripe(span.first_seq).into_iter().map(|(target, _)| target)
     }
 
-    /// Notes that so many leaves were read for lack of a column.
+    /// Records that so many leaves were read for lack of a column.
     pub fn note_missed(&self, leaves: u64) {
         self.missed.fetch_add(leaves, Ordering::Relaxed);
     }
 
-    /// Removes and returns the first span of `left`, or its last one. `left` must not be empty.
+    /// Removes and returns the first span of `unread`, or its last one. `unread` must not be empty.
     pub fn take_span(&self, left: &mut Range<u64>, newest_first: bool) -> Span {
         let rows = self.usable.rows;
         let first_seq = if newest_first { left.end - 1 } else { left.start } / rows * rows;
@@ -202,7 +203,8 @@ impl Selector {
         Ok(selection)
     }
 
-    /// The replaced records among at least `seqs`. They are found again only if the worker of a later stripe was first.
+    /// The replaced records among at least `seqs`. They are found again only if the worker of a later stripe was
+    /// first.
     fn replaced_among(&self, seqs: &Range<u64>) -> Result<Arc<Replaced>> {
         let mut known = self.replaced.lock();
         if let Some(replaced) = known.as_ref().filter(|replaced| replaced.covers(seqs)) {

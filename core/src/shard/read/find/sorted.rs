@@ -1,5 +1,5 @@
-//! Sorting matches when no index provides the order. Only sort keys and sequence numbers are kept in memory, at most as
-//! many as the query's limit, and within `SORT_BYTES_MAX`. The records are read again when they are returned.
+//! Sorting matches when no index provides the order. Only sort keys and sequence numbers are kept in memory, at most
+//! as many as the query's limit, and within `SORT_BYTES_MAX`. The records are read again when they are returned.
 
 use std::collections::{BinaryHeap, VecDeque};
 
@@ -28,7 +28,7 @@ pub(super) fn sort_key(sort: &Sort, leaf: &StoredLeaf) -> Result<Vec<u8>> {
     sort.key_of(&encoded(leaf, &document)?)
 }
 
-/// Lets `doubts` look at the sort fields of a record.
+/// Passes the sort fields of a record to `tracker`, if it needs another sample.
 pub(super) fn examine(doubts: &Doubts, sort: &Sort, leaf: &StoredLeaf) -> Result<()> {
     match &leaf.slot {
         Slot::Live { body, .. } if doubts.examines(sort) => {

@@ -1,8 +1,8 @@
-//! Reading a range of the ledger with the help of columns, stripe by stripe. A stripe gives rows that match and have all
-//! wanted values, and the leaves for which columns cannot decide. Whatever no column covers is scanned.
+//! Reading a range of the ledger with the help of columns, stripe by stripe. A stripe gives rows that match and have
+//! all wanted values, and the leaves for which columns cannot decide. Whatever no column covers is scanned.
 //!
-//! In a long range, workers select the rows of the next stripes in advance. Their results and errors take effect when the
-//! reader reaches these stripes, so it sees the same as if it had read alone.
+//! In a long range, workers select the rows of the next stripes in advance. Their results and errors take effect when
+//! the reader reaches these stripes, so it sees the same as if it had read alone.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -16,9 +16,9 @@ use crate::error::Result;
 use crate::host::supervision;
 use crate::ledger::{LedgerReader, StoredLeaf};
 
-/// The stripes that are selected at a time. The sweep holds their columns in memory.
+/// The maximum number of stripes that are selected at a time. The scan holds their columns in memory.
 const AHEAD_MAX: usize = 16;
-/// Selecting the rows of so many stripes is worth a thread.
+/// Selecting the rows of this many stripes is worth a thread.
 const STRIPES_PER_WORKER: usize = 2;
 
 /// The next part of a result.
@@ -29,7 +29,7 @@ pub(super) enum Part {
     Rows(Box<Stripe>, Vec<Row>),
 }
 
-/// The next step of a sweep.
+/// The next step of a column scan.
 pub(super) enum Swept {
     /// A step among leaves.
     Leaves(Scanned),
@@ -55,16 +55,18 @@ pub(super) struct Sweep {
     /// Whether the stripes come in reverse order.
     newest_first: bool,
     bound: Option<Bound>,
-    /// What workers have selected of the first stripes that are left.
+    /// The selections that workers have computed for the next stripes.
     ahead: VecDeque<Result<Option<Selected>>>,
     /// The number of stripes whose columns were read.
     selected: usize,
-    /// The leaves of a stripe that are scanned, and the positions of those that are read.
+    /// Scans the leaves of a stripe if its columns do not narrow them down.
     scan: Scan,
+    /// The positions of the leaves that are read one by one.
     picked: std::vec::IntoIter<u64>,
     reader: LedgerReader,
-    /// Whether the current stripe lacks a column, and the leaves that were read in such stripes.
+    /// Whether the current stripe lacks a column.
     lacks_column: bool,
+    /// The number of leaves that were read in stripes that lack a column.
     missed: u64,
     pub reads: ColumnReads,
 }
@@ -99,8 +101,8 @@ impl Sweep {
         self.left = seqs;
     }
 
-    /// Returns the next rows that match, or the next step among leaves. Without `values`, there are only leaves, and they
-    /// come in order.
+    /// Returns the next rows that match, or the next step among leaves. Without `values`, there are only leaves, and
+    /// they come in order.
     #[inline]
     pub fn next(&mut self, sieve: &Sieve<'_>) -> Result<Option<Swept>> {
         loop {
@@ -126,8 +128,8 @@ impl Sweep {
         }
     }
 
-    /// Notes that the matches are sorted afterwards, and that those after the sort key `last` are not needed. Only the call
-    /// before the first match has no key.
+    /// Records that the matches are sorted afterwards, and that those after the sort key `last` are not needed. Only
+    /// the call before the first match has no key.
     pub fn note_sort(&mut self, sort: &Sort, last: Option<&[u8]>) {
         let Selector { view, filter, values, .. } = &*self.selector;
         match last {
@@ -180,8 +182,8 @@ impl Sweep {
         Ok(narrowed.stripe.map(|stripe| Swept::Rows(stripe, narrowed.sure)))
     }
 
-    /// Selects the rows of `span`. If the query has read enough stripes to suggest that it needs more, workers also select
-    /// those of the next ones.
+    /// Selects the rows of `span`. If the query has read enough stripes to suggest that it needs more, workers also
+    /// select those of the next ones.
     fn select_from(&mut self, span: &Span, sieve: &Sieve<'_>) -> Result<Option<Selected>> {
         let selector = &*self.selector;
         let bound = self.bound.as_ref();

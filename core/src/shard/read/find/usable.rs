@@ -83,7 +83,7 @@ pub(super) fn covered_end(files: &[(&Target, &Arc<ColumnFile>)]) -> Option<u64> 
 }
 
 pub(super) fn is_excluded(filter: &Filter, files: &[(&Target, &Arc<ColumnFile>)]) -> bool {
-    // A query has to notice the values that a reading such as `$time(at)` has made null.
+    // A query has to detect the values that a conversion such as `$time(at)` has made null.
     let is_reading = |target: &Target| target.field().is_some_and(|it| it.reading().is_some());
     filter.excludes(|wanted| range_of(files, wanted, is_reading(wanted)))
 }
@@ -97,8 +97,8 @@ pub(super) fn range_of(
 }
 
 impl View {
-    /// Returns the plan of `without_indexes` if it is faster with columns than `plan`, which reads an index and perhaps the
-    /// records of its entries. Asks for the columns if they would be.
+    /// Returns the plan of `without_indexes` if it is faster with columns than `plan`, which reads an index and
+    /// perhaps the records of its entries. Requests missing columns if they would make it faster.
     pub(super) fn plan_for_columns(
         &self,
         plan: &Plan,

@@ -1,5 +1,5 @@
-//! Tests of damaged files: they do not affect other collections, they are reported, and those that follow from the ledger
-//! are rebuilt.
+//! Tests of damaged files: they do not affect other collections, they are reported, and those that follow from the
+//! ledger are rebuilt.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
