@@ -72,6 +72,24 @@ pub struct Index {
 /// The keys of one record in each index of its collection. The number identifies the index.
 pub type RecordKeys = Vec<(u32, IndexKeys)>;
 
+/// An index, and the memtable that receives its entries.
+#[derive(Debug)]
+pub struct IndexSink {
+    /// Computes the keys of the records.
+    pub index: Arc<Index>,
+    /// Receives these keys.
+    pub memtable: Arc<MemTable>,
+    /// Records before this sequence number are skipped.
+    pub first_seq: u64,
+}
+
+impl IndexSink {
+    /// Returns the sink that adds the records which are newer than `index` to its active memtable.
+    pub fn active(index: &Arc<Index>) -> Self {
+        IndexSink { index: index.clone(), memtable: index.front(), first_seq: index.since_seq }
+    }
+}
+
 impl Index {
     /// Creates an empty index.
     pub fn new(
@@ -315,13 +333,13 @@ pub fn check_provable(
 /// If a unique index rejects the record, the record is left out without an error. Either the write was rejected as
 /// well, or a later log entry removes the index, or the index builder finds the record and reports it.
 pub fn enter_recovered(
-    indexes: &[(Arc<Index>, Arc<MemTable>, u64)],
+    indexes: &[IndexSink],
     seq: u64,
     body: &bytes::Bytes,
     actor: Option<&str>,
 ) -> Result<()> {
     let mut object = None;
-    for (index, memtable, _) in indexes.iter().filter(|(.., first_seq)| seq >= *first_seq) {
+    for IndexSink { index, memtable, .. } in indexes.iter().filter(|sink| seq >= sink.first_seq) {
         let object = match &mut object {
             Some(object) => object,
             none => none.insert(Document::from_trusted(body.clone()).try_to_object()?),

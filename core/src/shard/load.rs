@@ -20,7 +20,7 @@ use crate::shard::Shard;
 use crate::shard::columns;
 use crate::shard::derived::{DerivedFiles, Tables};
 use crate::shard::environment::Environment;
-use crate::shard::index::{Index, enter_recovered};
+use crate::shard::index::{Index, IndexSink, enter_recovered};
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::opening::Opening;
 use crate::shard::pending;
@@ -252,7 +252,8 @@ impl Opening {
             true => wanted.since_seq,
             false => wanted.since_seq.max(watermark_seq),
         };
-        let into = [(index.clone(), memtable.clone(), from_seq)];
+        let into =
+            [IndexSink { index: index.clone(), memtable: memtable.clone(), first_seq: from_seq }];
         let put = |leaf: &StoredLeaf| match (leaf.kind, &leaf.slot) {
             (LeafKind::Record, Slot::Live { body, .. }) => {
                 enter_recovered(&into, leaf.seq, body, leaf.actor.as_deref())
@@ -282,9 +283,17 @@ fn has_copied_tables(env: &Environment, collection: &OpenCollection) -> Result<b
             .is_ok_and(|found| found.is_some()))
 }
 
-/// Moves entries (key, rank, sequence number) to a memtable.
-pub(super) fn move_to(memtable: &MemTable, entries: &mut Vec<(Bytes, u64, u64)>) {
-    let fresh = entries.iter().map(|(key, rank, seq)| (&key[..], *rank, *seq));
+/// An entry that waits to be added to a rebuilt primary memtable.
+pub(super) struct BufferedKey {
+    pub key: Bytes,
+    /// See [`OpenCollection::rank`].
+    pub rank: u64,
+    pub seq: u64,
+}
+
+/// Moves `entries` to a memtable.
+pub(super) fn move_to(memtable: &MemTable, entries: &mut Vec<BufferedKey>) {
+    let fresh = entries.iter().map(|entry| (&entry.key[..], entry.rank, entry.seq));
     memtable.insert_all(entries.len(), fresh);
     entries.clear();
 }
@@ -382,12 +391,7 @@ fn rebuild_memtables(
     watermark_seq: u64,
     is_tolerant: bool,
 ) -> Result<u64> {
-    let indexes: Vec<(Arc<Index>, Arc<MemTable>, u64)> = collection
-        .indexes
-        .load()
-        .iter()
-        .map(|index| (index.clone(), index.front(), index.since_seq))
-        .collect();
+    let indexes: Vec<IndexSink> = collection.indexes.load().iter().map(IndexSink::active).collect();
     let mut counted = 0;
     let mut entries = Vec::new();
     let mut leaves = collection.ledger.iter(watermark_seq, !indexes.is_empty());
@@ -395,7 +399,7 @@ fn rebuild_memtables(
         let leaf = match leaf {
             Err(error) if is_tolerant && error.code() == Code::Corrupt => {
                 let damaged = leaves.skip_damage()?;
-                indexes.iter().for_each(|(index, ..)| index.damaged.store(true, Ordering::Release));
+                indexes.iter().for_each(|sink| sink.index.damaged.store(true, Ordering::Release));
                 // If only the document is damaged, the key is known.
                 match collection.ledger.read_leaf(damaged.start) {
                     Ok(Some(leaf)) => leaf,
@@ -409,11 +413,8 @@ fn rebuild_memtables(
         };
         collection.load_leaf(&leaf, removed_seq)?;
         if let (LeafKind::Record, Some(key)) = (leaf.kind, &leaf.key) {
-            entries.push((
-                key.clone(),
-                collection.rank(leaf.revision.unwrap_or(1), leaf.seq),
-                leaf.seq,
-            ));
+            let rank = collection.rank(leaf.revision.unwrap_or(1), leaf.seq);
+            entries.push(BufferedKey { key: key.clone(), rank, seq: leaf.seq });
             counted += 1;
         }
         if entries.len() == REBUILT_AT_ONCE {

@@ -16,13 +16,21 @@ pub struct Destroyed {
 
 /// The deletions that retention rules have caused in a shard.
 #[derive(Debug, Default)]
-pub struct Trace(Mutex<(Destroyed, BTreeMap<String, Destroyed>)>);
+pub struct Trace(Mutex<Deletions>);
+
+#[derive(Debug, Default)]
+struct Deletions {
+    /// The sums over all collections.
+    total: Destroyed,
+    /// The counts that no caller has fetched yet, by name of the collection.
+    unreported: BTreeMap<String, Destroyed>,
+}
 
 impl Trace {
     pub(super) fn note(&self, name: &str, destroyed: Destroyed) {
         let mut counts = self.0.lock();
-        let (total, new) = &mut *counts;
-        for sum in [total, new.entry(name.to_owned()).or_default()] {
+        let Deletions { total, unreported } = &mut *counts;
+        for sum in [total, unreported.entry(name.to_owned()).or_default()] {
             sum.records += destroyed.records;
             sum.collections += destroyed.collections;
         }
@@ -30,11 +38,11 @@ impl Trace {
 
     /// The sums over all collections.
     pub fn total(&self) -> Destroyed {
-        self.0.lock().0
+        self.0.lock().total
     }
 
     /// Returns what was destroyed since the last call, by name of the collection.
     pub fn take_new(&self) -> BTreeMap<String, Destroyed> {
-        std::mem::take(&mut self.0.lock().1)
+        std::mem::take(&mut self.0.lock().unreported)
     }
 }

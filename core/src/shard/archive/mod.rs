@@ -26,6 +26,7 @@ use crate::sorting::ColdSort;
 
 use removal::Awaited;
 use room::Room;
+use timer::RoundTimer;
 
 /// After this time, a follower does the work of its leader, whose settings or segments may differ.
 const LEADER_WITHIN_US: u64 = 120_000_000;
@@ -38,7 +39,7 @@ pub struct Archiver {
     /// The free disk space that writers must leave, so that segments can still move.
     pub(in crate::shard) room: Room,
     /// When the next round is due.
-    timer: Mutex<(u64, u64)>,
+    timer: Mutex<RoundTimer>,
     /// Locked during a round.
     turn: Mutex<()>,
     /// Since when rounds fail, in monotonic microseconds, and the last error.

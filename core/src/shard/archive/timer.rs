@@ -12,11 +12,20 @@ const WAIT_US: u64 = 250_000;
 /// Delay after a failure.
 const RETRY_US: u64 = 3_000_000;
 
+/// When the next round is due. The mutex `Archiver::timer` guards it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct RoundTimer {
+    /// The time of the round, in monotonic microseconds.
+    due_us: u64,
+    /// The count of `Archiver::wake` before the last round. A later notification starts a round at once.
+    wake_count: u64,
+}
+
 impl Archiver {
     /// Sets the time of the first round.
     pub(in crate::shard) fn start(&self, shard: &Shard) {
         let first_us = shard.env.host.clock.monotonic_us() + LOOK_US;
-        *self.timer.lock() = (first_us, self.wake.seen());
+        *self.timer.lock() = RoundTimer { due_us: first_us, wake_count: self.wake.seen() };
     }
 
     /// Runs a round if one is due. A failure changes no file, so it does not disable writes. It is kept for health
@@ -24,8 +33,8 @@ impl Archiver {
     pub(in crate::shard) fn run_due(&self, shard: &Shard, cancel: &dyn Cancel) -> Next {
         let clock = &shard.env.host.clock;
         let seen = self.wake.seen();
-        let (due_us, seen_before) = *self.timer.lock();
-        if seen == seen_before && clock.monotonic_us() < due_us {
+        let RoundTimer { due_us, wake_count } = *self.timer.lock();
+        if seen == wake_count && clock.monotonic_us() < due_us {
             return Next::At(due_us);
         }
         let pause_us = match self.run_round(shard, cancel) {
@@ -39,7 +48,7 @@ impl Archiver {
             Err(_) => RETRY_US,
         };
         let due_us = clock.monotonic_us() + pause_us;
-        *self.timer.lock() = (due_us, seen);
+        *self.timer.lock() = RoundTimer { due_us, wake_count: seen };
         Next::At(due_us)
     }
 }

@@ -32,13 +32,17 @@ impl TableWork {
 }
 
 /// An index, its memtable, and the tables to which the memtable was written.
-type Written<'u> = (&'u Arc<Index>, &'u Arc<MemTable>, Vec<TableMeta>);
+struct Written<'u> {
+    index: &'u Arc<Index>,
+    memtable: &'u Arc<MemTable>,
+    metas: Vec<TableMeta>,
+}
 
 /// Deletes the tables of a flush that no manifest names. A retry uses new table numbers, so it would not replace them
 /// but fill a full disk.
 fn discard(collection: &OpenCollection, primary: &[TableMeta], indexes: &[Written<'_>]) {
     primary.iter().for_each(|meta| collection.files.remove(meta.number));
-    for (index, _, metas) in indexes {
+    for Written { index, metas, .. } in indexes {
         metas.iter().for_each(|meta| index.files.remove(meta.number));
     }
 }
@@ -141,7 +145,7 @@ impl TableWorkers {
         for (index, memtable) in &unit.indexes {
             let metas = write_index_memtable(&shard.env, view, index, memtable);
             let metas = metas.inspect_err(|_| discard(collection, &primary, &indexes))?;
-            indexes.push((index, memtable, metas));
+            indexes.push(Written { index, memtable, metas });
         }
         // Add them to the manifest, and advance the watermark.
         let mut work = collection.table_work.lock();
@@ -155,12 +159,12 @@ impl TableWorkers {
         manifest.erasures = unit.erasures.clone();
         manifest.tables.extend_from_slice(&primary);
         // If an index was dropped during the flush, remove the files just written for it.
-        indexes.retain(|(index, _, metas)| {
+        indexes.retain(|Written { index, metas, .. }| {
             let live = collection.index(index.id).is_some();
             metas.iter().filter(|_| !live).for_each(|meta| index.files.remove(meta.number));
             live
         });
-        for (index, _, metas) in &indexes {
+        for Written { index, metas, .. } in &indexes {
             index.entry_in(&mut manifest).tables.extend(metas.iter().cloned());
         }
         collection
@@ -171,7 +175,7 @@ impl TableWorkers {
         collection.replace_tables(&collection.tables, |set| {
             Ok(set.with_flushed(&unit.primary, tables))
         })?;
-        for (index, memtable, metas) in &indexes {
+        for Written { index, memtable, metas } in &indexes {
             let tables = open_tables(&shard.env, &index.files, metas);
             collection
                 .replace_tables(&index.tables, |set| Ok(set.with_flushed(memtable, tables)))?;

@@ -22,14 +22,22 @@ pub struct PacedQueue {
     /// Any thread adds collections, and workers take them. The lock is not held during a step.
     queue: Mutex<Queue>,
     /// Collections whose new descriptor is not published yet. A worker that began now would see the old one.
-    unpublished: Mutex<Vec<(CollectionId, bool)>>,
+    unpublished: Mutex<Vec<QueuedStep>>,
+}
+
+/// A collection that needs a step.
+#[derive(Clone, Copy, Debug)]
+struct QueuedStep {
+    id: CollectionId,
+    /// Whether a caller waits for the result.
+    is_urgent: bool,
 }
 
 /// The waiting and the running steps, guarded by `PacedQueue::queue`.
 #[derive(Debug, Default)]
 struct Queue {
-    /// Each collection, and whether a caller waits for the result.
-    waiting: VecDeque<(CollectionId, bool)>,
+    /// At most one step for each collection, oldest first.
+    waiting: VecDeque<QueuedStep>,
     /// The number of steps in progress.
     running: usize,
     /// The end of the pause, in monotonic microseconds.
@@ -51,9 +59,9 @@ impl PacedQueue {
         let Some(signal) = &self.signal else { return };
         {
             let mut queue = self.queue.lock();
-            match queue.waiting.iter_mut().find(|(known, _)| *known == id) {
-                Some((_, was_urgent)) => *was_urgent |= is_urgent,
-                None => queue.waiting.push_back((id, is_urgent)),
+            match queue.waiting.iter_mut().find(|step| step.id == id) {
+                Some(step) => step.is_urgent |= is_urgent,
+                None => queue.waiting.push_back(QueuedStep { id, is_urgent }),
             }
         }
         signal.notify();
@@ -61,13 +69,13 @@ impl PacedQueue {
 
     /// Like [`PacedQueue::add`], but only after the next state of the shard is published.
     pub(in crate::shard) fn add_when_published(&self, id: CollectionId, is_urgent: bool) {
-        self.unpublished.lock().push((id, is_urgent));
+        self.unpublished.lock().push(QueuedStep { id, is_urgent });
     }
 
     /// Queues the collections that have waited for the next published state of the shard.
     pub(in crate::shard) fn note_published(&self) {
         let due = std::mem::take(&mut *self.unpublished.lock());
-        due.into_iter().for_each(|(id, is_urgent)| self.add(id, is_urgent));
+        due.into_iter().for_each(|step| self.add(step.id, step.is_urgent));
     }
 
     /// Calls `step` for the next due collection for which `accepts` is true. `step` returns whether that collection
@@ -79,14 +87,14 @@ impl PacedQueue {
     ) -> bool {
         let next = || {
             let mut queue = self.queue.lock();
-            let is_due = |(id, is_urgent): &(CollectionId, bool)| {
-                (*is_urgent || queue.rests_until_us.is_none()) && takes(*id)
+            let is_due = |step: &QueuedStep| {
+                (step.is_urgent || queue.rests_until_us.is_none()) && takes(step.id)
             };
             let at = queue.waiting.iter().position(is_due)?;
             queue.running += 1;
             queue.waiting.remove(at)
         };
-        let Some((id, is_urgent)) = next() else { return false };
+        let Some(QueuedStep { id, is_urgent }) = next() else { return false };
         let began_us = self.clock.monotonic_us();
         if step(id) {
             self.add(id, is_urgent);
@@ -115,7 +123,7 @@ impl PacedQueue {
     /// Makes all waiting work urgent. Returns true if no work is waiting or running.
     pub fn hurry(&self) -> bool {
         let mut queue = self.queue.lock();
-        queue.waiting.iter_mut().for_each(|(_, is_urgent)| *is_urgent = true);
+        queue.waiting.iter_mut().for_each(|step| step.is_urgent = true);
         queue.waiting.is_empty() && queue.running == 0
     }
 }

@@ -51,8 +51,16 @@ pub(super) struct Demand {
     /// The fields that an erasure or a repair has left without files. They are suggested again if the records still
     /// have them.
     pub lost_fields: BTreeSet<u64>,
-    /// The first leaf of an import, and whether its beginning was sampled.
-    import: Option<(u64, bool)>,
+    /// The import whose records still have to be sampled.
+    import: Option<PendingImport>,
+}
+
+#[derive(Debug)]
+struct PendingImport {
+    /// The first imported leaf.
+    first_seq: u64,
+    /// Whether its beginning was sampled. It is sampled once more at its end.
+    was_sampled: bool,
 }
 
 #[derive(Debug)]
@@ -104,16 +112,18 @@ impl Demand {
     /// Records that an import begins at this leaf.
     pub fn note_import(&mut self, first_seq: u64) {
         self.has_import = true;
-        self.import.get_or_insert((first_seq, false));
+        self.import.get_or_insert(PendingImport { first_seq, was_sampled: false });
     }
 
     /// The leaves of an import, if they are a long scan and most of the ledger. Returns them as soon as this is so,
     /// and once more at the end.
     pub fn take_import(&mut self, end_seq: u64, rows: u64, is_end: bool) -> Option<Range<u64>> {
-        let (first_seq, _) = self.import.take_if(|(first_seq, was_offered)| {
-            (is_end || !*was_offered) && end_seq >= *first_seq + (*first_seq).max(rows / LONG_SHARE)
+        let import = self.import.take_if(|import| {
+            (is_end || !import.was_sampled)
+                && end_seq >= import.first_seq + import.first_seq.max(rows / LONG_SHARE)
         })?;
-        self.import = (!is_end).then_some((first_seq, true));
+        let first_seq = import.first_seq;
+        self.import = (!is_end).then_some(PendingImport { first_seq, was_sampled: true });
         Some(first_seq..end_seq)
     }
 

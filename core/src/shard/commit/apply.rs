@@ -21,7 +21,7 @@ use crate::shard::commit::requests::Mark;
 use crate::shard::commit::stage::Staged;
 use crate::shard::commit::state::CommitState;
 use crate::shard::derived::KINDS;
-use crate::shard::index::{Index, enter_recovered};
+use crate::shard::index::{Index, IndexSink, enter_recovered};
 use crate::shard::open_collection::{CompiledSchema, OpenCollection, SealJob};
 use crate::shard::pending::PendingPart;
 use crate::shard::placement::directory::Listing;
@@ -485,8 +485,7 @@ fn apply_schema(
 /// evaluated. For a part read from the log, it computes them again. Records older than an index are skipped, because
 /// the index builder adds them.
 fn index_part(indexes: &[Arc<Index>], part: &mut Part, payload: &bytes::Bytes) -> Result<()> {
-    let into: Vec<_> =
-        indexes.iter().map(|index| (index.clone(), index.front(), index.since_seq)).collect();
+    let into: Vec<_> = indexes.iter().map(IndexSink::active).collect();
     let computed = std::mem::take(&mut part.index_keys);
     let keys_of = |at: usize| computed.get(at).and_then(Option::as_ref);
     let records = part.slots.iter().zip(part.first_seq..).enumerate();
@@ -495,8 +494,8 @@ fn index_part(indexes: &[Arc<Index>], part: &mut Part, payload: &bytes::Bytes) -
     for (_, (slot, seq)) in records.clone().filter(|(at, _)| keys_of(*at).is_none()) {
         enter_recovered(&into, seq, &slot.body_bytes(payload), slot.actor(payload))?;
     }
-    for (index, memtable, since_seq) in &into {
-        let keys = records.clone().filter(|(_, (_, seq))| seq >= since_seq);
+    for IndexSink { index, memtable, first_seq } in &into {
+        let keys = records.clone().filter(|(_, (_, seq))| seq >= first_seq);
         let keys = keys.filter_map(|(at, (_, seq))| {
             let (_, keys) = keys_of(at)?.iter().find(|(id, _)| *id == index.id)?;
             Some((keys, seq))

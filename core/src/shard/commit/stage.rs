@@ -77,12 +77,20 @@ impl Staged {
     }
 }
 
+/// A collection as it will be after the staged entries.
+struct StagedCollection {
+    id: CollectionId,
+    /// `None` if the applied state has no such collection, as when the group creates it.
+    collection: Option<Arc<OpenCollection>>,
+    progress: Progress,
+}
+
 /// The group that is being built, and the state of each collection after it.
 pub(in crate::shard) struct Stage {
     pub entries: Vec<Staged>,
     /// The same entries in the form proposed to replicas. Empty if the shard is not replicated.
     pub agreed: Vec<AgreedEntry>,
-    collections: Vec<(CollectionId, Option<Arc<OpenCollection>>, Progress)>,
+    collections: Vec<StagedCollection>,
     /// Collections whose memtables are to be replaced.
     pub rotations: Vec<CollectionId>,
     next_index: u64,
@@ -124,8 +132,8 @@ impl Stage {
         &mut self,
         commit_state: &CommitState,
         id: CollectionId,
-    ) -> (&Option<Arc<OpenCollection>>, &mut Progress) {
-        let found = self.collections.iter().position(|(known, ..)| *known == id);
+    ) -> &mut StagedCollection {
+        let found = self.collections.iter().position(|staged| staged.id == id);
         let at = found.unwrap_or_else(|| {
             let collection =
                 commit_state.state.collections.get(&id).map(|view| view.collection.clone());
@@ -133,11 +141,10 @@ impl Stage {
                 .as_ref()
                 .map(|collection| *collection.progress.lock())
                 .unwrap_or_default();
-            self.collections.push((id, collection, progress));
+            self.collections.push(StagedCollection { id, collection, progress });
             self.collections.len() - 1
         });
-        let (_, collection, progress) = &mut self.collections[at];
-        (collection, progress)
+        &mut self.collections[at]
     }
 
     /// Fails if another call has executed the request since it was looked up.
@@ -238,14 +245,15 @@ impl Shard {
                 for ids in ids.chunks(SEALS_OF_ENTRY_MAX) {
                     self.stage_seals(commit_state, stage, ids)?;
                 }
-                let next_seq = |id: &CollectionId| stage.collection(commit_state, *id).1.next_seq;
+                let next_seq =
+                    |id: &CollectionId| stage.collection(commit_state, *id).progress.next_seq;
                 let first_seqs = ids.iter().map(next_seq).collect();
                 Ok(Ok(Committed { time_us: stage.last_us, first_seqs }))
             }
             Work::Rotate(id) => {
                 // If there is something to seal, applying the seal replaces the memtable. Records that follow in the
                 // same group are in no block yet, so they belong to the next memtable.
-                if let (Some(collection), _) = stage.collection(commit_state, id) {
+                if let Some(collection) = &stage.collection(commit_state, id).collection {
                     collection.rotate_wanted.store(true, Ordering::Relaxed);
                 }
                 self.stage_seals(commit_state, stage, &[id])?;
@@ -337,7 +345,7 @@ impl Shard {
         let mut first_seqs = Vec::with_capacity(1);
         let mut full = Vec::new();
         for (id, count) in parts {
-            let (collection, progress) = stage.collection(commit_state, id);
+            let StagedCollection { collection, progress, .. } = stage.collection(commit_state, id);
             first_seqs.push(progress.next_seq);
             progress.next_seq += count as u64;
             progress.unsealed_bytes += bytes;
@@ -374,7 +382,7 @@ impl Shard {
     ) -> Result<()> {
         let mut seals = Vec::with_capacity(ids.len());
         for id in ids {
-            let (collection, progress) = stage.collection(commit_state, *id);
+            let StagedCollection { collection, progress, .. } = stage.collection(commit_state, *id);
             let count = progress.next_seq - progress.unsealed_first;
             let Some(collection) = collection.as_ref().filter(|_| count > 0) else { continue };
             seals.push(Seal {

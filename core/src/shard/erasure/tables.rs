@@ -16,8 +16,13 @@ use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::View;
 use crate::table::{Job, Table};
 
-/// The index of a table, its level, and its number. Tables without an index map personal keys.
-type FoundTable = (Option<Arc<Index>>, u8, u32);
+/// A table that contains entries of erased records.
+struct FoundTable {
+    /// `None` if the table maps personal keys.
+    index: Option<Arc<Index>>,
+    level: u8,
+    number: u32,
+}
 
 /// Writes the tables again that contain entries of the records `erased`: those of indexes, and those of personal keys.
 /// Returns false if this has to wait for other work.
@@ -53,7 +58,7 @@ pub(in crate::shard) fn clean_tables(
         if found.is_empty() {
             return Ok(true);
         }
-        for (index, level, number) in found {
+        for FoundTable { index, level, number } in found {
             // Reserve the table, so that no compaction takes it meanwhile.
             let mut work = collection.table_work.lock();
             if work.are_damaged || !work.busy.insert(number) {
@@ -169,7 +174,9 @@ fn tables_with(
         }
     }
     let found = found.into_iter();
-    Ok(found.map(|(at, level, number)| (indexes.get(at).cloned(), level, number)).collect())
+    Ok(found
+        .map(|(at, level, number)| FoundTable { index: indexes.get(at).cloned(), level, number })
+        .collect())
 }
 
 /// Whether a table has an entry of one of the `records`. This reads all of it.

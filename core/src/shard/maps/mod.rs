@@ -3,7 +3,7 @@
 //! maps.
 //!
 //! ```text
-//!   blocks ──▶ table worker ──▶ full runs (`schedule.rs`) ──┬──▶ statement, on request (`stating.rs`) ──▶ answers
+//!   blocks ──▶ table worker ──▶ full runs (`schedule.rs`) ──┬──▶ commitment, on request (`stating.rs`) ──▶ proofs
 //!                        the leaves after them ──▶ tail ────┘
 //! ```
 //!
@@ -46,7 +46,7 @@ const FACTS_DISTANCE_MAX: u64 = 256;
 #[derive(Debug)]
 pub struct Maps {
     /// Held while a commitment is made. It guards the rate limit, and the facts for the next commitment.
-    stating: Mutex<(u64, facts::Gathered)>,
+    stating: Mutex<CommitmentState>,
     /// Held while full runs are built.
     building: Mutex<()>,
     /// Held while tails are built.
@@ -58,6 +58,15 @@ pub struct Maps {
     /// Whether the database is read-only. Outdated and damaged files are then ignored, and not
     /// deleted.
     is_read_only: bool,
+}
+
+/// The state that one commitment leaves for the next one, guarded by `Maps::stating`.
+#[derive(Debug, Default)]
+struct CommitmentState {
+    /// When the token bucket of the rate limit is full again, in monotonic microseconds.
+    refilled_at_us: u64,
+    /// The facts that were read so far.
+    facts_collector: facts::Gathered,
 }
 
 /// The runs and the commitments of a collection, guarded by `Maps::held`.
@@ -219,7 +228,7 @@ impl OpenCollection {
         Ok(None)
     }
 
-    /// The commitments from which this node can answer, the oldest first.
+    /// The commitments from which this node can build proofs, oldest first.
     pub fn statements(&self) -> Result<Vec<Arc<Stated>>> {
         let erasures = self.erasures_for_table();
         self.with_maps(|held| {

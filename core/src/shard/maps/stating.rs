@@ -31,12 +31,24 @@ const LOOK: Duration = Duration::from_millis(50);
 const BUILDING: &str = "maps_building";
 /// A tail may have this many units while a worker is busy with a merge.
 const TAIL_UNITS_MAX: u64 = 4;
-/// The time between commitments, and how many can come at once. Each stays in the log, and divides the positions of an
-/// expiry.
-const RATE: (u64, u64) = (1_000_000, 10);
-const RATE_WITH_EXPIRY: (u64, u64) = (60_000_000, 60);
+/// Commitments are rate-limited, because each stays in the log.
+const RATE: CommitmentRate = CommitmentRate { interval_us: 1_000_000, burst: 10 };
+/// The limit is lower if records expire, because each commitment splits the range of positions that an expiry names.
+const RATE_WITH_EXPIRY: CommitmentRate = CommitmentRate { interval_us: 60_000_000, burst: 60 };
 
-type Draft = (Statement, Vec<Vec<Arc<Run>>>);
+struct CommitmentRate {
+    /// The average time between two commitments.
+    interval_us: u64,
+    /// How many commitments can be made at once.
+    burst: u64,
+}
+
+/// A commitment that is not logged yet.
+struct Draft {
+    statement: Statement,
+    /// The runs of each of its maps.
+    runs: Vec<Vec<Arc<Run>>>,
+}
 
 /// Commits the commitments of one collection, and their facts, for one caller.
 pub(crate) struct StatementWriter<'a> {
@@ -62,7 +74,6 @@ impl<'a> StatementWriter<'a> {
         let deadline_us = env.host.clock.monotonic_us() + PATIENCE_US;
         supervision::rest();
         let mut turn = collection.maps.stating.lock();
-        let (counted_until_us, gathered) = &mut *turn;
         loop {
             // The permit must be taken before the state is read (`shard/replica/epoch.rs`).
             let permit = shard.permit()?;
@@ -90,11 +101,11 @@ impl<'a> StatementWriter<'a> {
                 env.maps.add(collection.id, false);
                 continue;
             }
-            let counted_us = self.rate_allows(&view, *counted_until_us)?;
+            let counted_us = self.rate_allows(&view, turn.refilled_at_us)?;
             if counted_us.is_some() {
                 // The facts come first, so that the commitment covers their leaf. A later leaf would make the
                 // commitment outdated at once.
-                let facts = gathered.update(shard, &view, coverage.cloned())?;
+                let facts = turn.facts_collector.update(shard, &view, coverage.cloned())?;
                 if facts != self.facts.as_ref().map(|it| it.1.clone()).unwrap_or_default() {
                     self.facts = Some((self.commit_facts(&view, permit, &facts)?, facts));
                     continue;
@@ -103,7 +114,7 @@ impl<'a> StatementWriter<'a> {
             let draft = counted_us.map(|_| self.draft(&view, &cancel)).transpose()?.flatten();
             match draft.zip(counted_us) {
                 Some((draft, counted_us)) => {
-                    *counted_until_us = counted_us;
+                    turn.refilled_at_us = counted_us;
                     self.commit_statement(&view, permit, draft)?;
                 }
                 None if env.host.background == Background::Threads => {
@@ -118,7 +129,7 @@ impl<'a> StatementWriter<'a> {
     /// commitment, or `None` if the caller has to wait.
     fn rate_allows(&self, view: &View, counted_until_us: u64) -> Result<Option<u64>> {
         let expires = view.descriptor.settings.retain_max_days > 0;
-        let (interval_us, burst) = if expires { RATE_WITH_EXPIRY } else { RATE };
+        let CommitmentRate { interval_us, burst } = if expires { RATE_WITH_EXPIRY } else { RATE };
         let now_us = self.env.host.clock.monotonic_us();
         let until_us = counted_until_us.max(now_us) + interval_us;
         match until_us <= now_us + burst * interval_us {
@@ -158,7 +169,7 @@ impl<'a> StatementWriter<'a> {
         cancel.check()?;
         // Read the runs before the end of the ledger and the erasures, so that no full run is longer than the
         // commitment, and no erasure is missed.
-        let known = collection.with_maps(|held| {
+        let (full_by_map, old_tails) = collection.with_maps(|held| {
             let tails = held
                 .statements
                 .last()
@@ -174,7 +185,7 @@ impl<'a> StatementWriter<'a> {
         }
         let mut statement = Statement { end, erased: erasures.records, maps: Vec::new() };
         let mut all = Vec::new();
-        for (full, definition) in known.0 {
+        for (full, definition) in full_by_map {
             let (runs, covered) = unbroken(&full);
             let is_outdated =
                 runs.iter().any(|run| run.compare_erased(&erasures.positions).is_ne());
@@ -184,7 +195,7 @@ impl<'a> StatementWriter<'a> {
             let mut runs = runs.to_vec();
             if covered < end {
                 let builder = collection.map_builder(&definition, &erasures.positions, cancel);
-                let tail = match builder.make(covered..end, &[&known.1[..], &full].concat()) {
+                let tail = match builder.make(covered..end, &[&old_tails[..], &full].concat()) {
                     Ok(tail) => tail,
                     Err(error) => {
                         return collection.recover_build(env, &builder, error).map(|()| None);
@@ -206,14 +217,14 @@ impl<'a> StatementWriter<'a> {
                 "the collection is not provable any more",
             ));
         }
-        Ok(Some((statement, all)))
+        Ok(Some(Draft { statement, runs: all }))
     }
 
     /// Commits the leaf, unless an erasure has arrived.
     fn commit_statement(&self, view: &View, permit: Permit, draft: Draft) -> Result<()> {
         let env = self.env;
         let collection = &view.collection;
-        let (statement, runs) = draft;
+        let Draft { statement, runs } = draft;
         let body = statement.to_document()?;
         let facts = self.facts.clone();
         let used_us = AtomicU64::new(0);

@@ -21,8 +21,8 @@ use crate::proof::{Erasures, LeafKind};
 use crate::shard::Shard;
 use crate::shard::derived::{DerivedFiles, KINDS, Tables};
 use crate::shard::environment::Environment;
-use crate::shard::index::{Index, enter_recovered};
-use crate::shard::load::{REBUILT_AT_ONCE, move_to};
+use crate::shard::index::{Index, IndexSink, enter_recovered};
+use crate::shard::load::{BufferedKey, REBUILT_AT_ONCE, move_to};
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::opening::Opening;
 pub use crate::shard::repair::unreadable::Lost;
@@ -108,22 +108,24 @@ struct Rebuild<'a> {
     /// Maps keys to sequence numbers.
     primary: Arc<MemTable>,
     /// Keys, ranks and sequence numbers for `primary`. They are moved there together.
-    fresh: Vec<(Bytes, u64, u64)>,
+    fresh: Vec<BufferedKey>,
     /// Each index with its memtable and the first sequence number to add.
-    indexes: Vec<(Arc<Index>, Arc<MemTable>, u64)>,
+    indexes: Vec<IndexSink>,
     /// Sorters of the collection's tables, then of the tables of each index.
     sorters: Vec<Sorter>,
     take_number: TakeNumber<'a>,
     /// The erasures in the leaves that were read.
     erasures: Erasures,
-    /// Those of the old manifest and of the leaves after it, and the end of that manifest.
-    kept: (Erasures, u64),
+    /// The erasures of the old manifest and of the leaves after it. They are used if an erasure leaf is unreadable.
+    fallback_erasures: Erasures,
+    /// The watermark of the old manifest.
+    old_watermark_seq: u64,
 }
 
 impl Rebuild<'_> {
     fn add(&mut self, leaf: &StoredLeaf, key: &Bytes) -> Result<()> {
         let rank = self.collection.rank(leaf.revision.unwrap_or(1), leaf.seq);
-        self.fresh.push((key.clone(), rank, leaf.seq));
+        self.fresh.push(BufferedKey { key: key.clone(), rank, seq: leaf.seq });
         if self.fresh.len() == REBUILT_AT_ONCE {
             move_to(&self.primary, &mut self.fresh);
         }
@@ -137,7 +139,7 @@ impl Rebuild<'_> {
 
     /// Records an erasure, or a revision that follows an erased one.
     fn note_erasures(&mut self, leaf: &StoredLeaf) -> Result<()> {
-        let kept = (leaf.seq >= self.kept.1).then_some(&mut self.kept.0);
+        let kept = (leaf.seq >= self.old_watermark_seq).then_some(&mut self.fallback_erasures);
         let both = kept.into_iter().chain([&mut self.erasures]);
         match (leaf.kind, leaf.prev_seq) {
             (LeafKind::Erasure, _) => {
@@ -151,14 +153,14 @@ impl Rebuild<'_> {
     }
 
     fn memtable_bytes(&self) -> u64 {
-        let of_indexes = self.indexes.iter().map(|(_, memtable, _)| memtable.bytes());
+        let of_indexes = self.indexes.iter().map(|sink| sink.memtable.bytes());
         self.primary.bytes() + of_indexes.sum::<u64>()
     }
 
     /// Writes the memtables as tables, and merges earlier tables if there are too many.
     fn write_out(&mut self) -> Result<()> {
         move_to(&self.primary, &mut self.fresh);
-        let of_indexes = self.indexes.iter_mut().map(|(_, memtable, _)| memtable);
+        let of_indexes = self.indexes.iter_mut().map(|sink| &mut sink.memtable);
         let memtables = std::iter::once(&mut self.primary).chain(of_indexes);
         for (memtable, sorter) in memtables.zip(&mut self.sorters) {
             if !memtable.is_empty() {
@@ -271,7 +273,8 @@ impl Opening {
             indexes.iter().map(|index| if building(index) { index.since_seq } else { 0 }).collect();
         let mut rebuild =
             self.begin_rebuild(env, collection, descriptor, indexes, &first_seqs, take_number);
-        rebuild.kept = (Erasures::clone(&old.erasures), old.watermark_seq);
+        rebuild.fallback_erasures = Erasures::clone(&old.erasures);
+        rebuild.old_watermark_seq = old.watermark_seq;
         let mut unreadable = Unreadable::default();
         let records =
             self.read_all(env, collection, &mut rebuild, end_seq, &mut unreadable, cancel)?;
@@ -284,7 +287,7 @@ impl Opening {
         let has_lost = old.watermark_seq <= end_seq
             && old.erasures.leaves.iter().any(|it| unreadable.lacks_entry(it.seq, true));
         let erasures = Arc::new(std::mem::take(if has_lost {
-            &mut rebuild.kept.0
+            &mut rebuild.fallback_erasures
         } else {
             &mut rebuild.erasures
         }));
@@ -335,17 +338,22 @@ impl Opening {
         };
         let files =
             std::iter::once(&collection.files).chain(indexes.iter().map(|index| &index.files));
-        let filled = indexes.iter().zip(first_seqs);
+        let sinks = indexes.iter().zip(first_seqs).map(|(index, first_seq)| IndexSink {
+            index: index.clone(),
+            memtable: Arc::default(),
+            first_seq: *first_seq,
+        });
         Rebuild {
             env,
             collection,
             primary: Arc::default(),
             fresh: Vec::with_capacity(REBUILT_AT_ONCE),
-            indexes: filled.map(|(index, first)| (index.clone(), Arc::default(), *first)).collect(),
+            indexes: sinks.collect(),
             sorters: files.map(sorter).collect(),
             take_number,
             erasures: Erasures::default(),
-            kept: Default::default(),
+            fallback_erasures: Erasures::default(),
+            old_watermark_seq: 0,
         }
     }
 
@@ -462,7 +470,7 @@ fn add_unreadable(
             Ok::<(), Error>(())
         };
     copy(&collection.files, &old.tables, &rebuild.primary, false)?;
-    for (index, memtable, _) in &rebuild.indexes {
+    for IndexSink { index, memtable, .. } in &rebuild.indexes {
         copy(&index.files, &old.index(index.id).tables, memtable, true)?;
     }
     match is_complete {

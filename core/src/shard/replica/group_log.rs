@@ -35,9 +35,16 @@ pub struct Replayed {
 /// The positions of the valid entries of a group, and its last committed entry.
 #[derive(Default)]
 struct Contents {
-    /// Position of each entry, and whether it contains writes.
-    entries: BTreeMap<u64, (Position, bool)>,
+    /// The entries by their Raft index.
+    entries: BTreeMap<u64, IndexedEntry>,
     committed: u64,
+}
+
+struct IndexedEntry {
+    /// The start of its frame in the log.
+    start: Position,
+    /// False for a blank entry and for a change of the members.
+    has_writes: bool,
 }
 
 impl Contents {
@@ -45,7 +52,8 @@ impl Contents {
         match frame.kind {
             FrameKind::Entry => {
                 let kind = kind_of(frame)?;
-                self.entries.insert(frame.index, (frame.start(), kind == KIND_NORMAL));
+                let entry = IndexedEntry { start: frame.start(), has_writes: kind == KIND_NORMAL };
+                self.entries.insert(frame.index, entry);
             }
             FrameKind::Truncate => drop(self.entries.split_off(&frame.index)),
             FrameKind::State => {
@@ -98,7 +106,7 @@ pub fn replay(shard: &Shard, dir: &Path) -> Result<Replayed> {
     let mut replayed = Replayed::default();
     if committed >= from {
         read(&mut |frame| {
-            let is_valid = |(at, _): &(Position, bool)| *at == frame.start();
+            let is_valid = |entry: &IndexedEntry| entry.start == frame.start();
             let is_entry = frame.kind == FrameKind::Entry
                 && (from..=committed).contains(&frame.index)
                 && contents.entries.get(&frame.index).is_some_and(is_valid);
@@ -110,7 +118,7 @@ pub fn replay(shard: &Shard, dir: &Path) -> Result<Replayed> {
         })?;
     }
     let later = contents.entries.range(committed.max(from - 1) + 1..);
-    replayed.unknown = later.filter(|(_, (_, writes))| *writes).count() as u64;
+    replayed.unknown = later.filter(|(_, entry)| entry.has_writes).count() as u64;
     // Applying the log has ended the write epoch. Readers have none.
     shard.committer.epoch.begin(0, 0);
     Ok(replayed)

@@ -21,26 +21,42 @@ use crate::shard::commit::acts::Act;
 use crate::shard::replica::member::Identity;
 use crate::text::hex;
 
-macro_rules! levels {
-    ($($name:ident: $adds:literal,)*) => {
-        /// The entries, leaves and shared files that a program can read. Each level includes the earlier ones. Its
-        /// position in the list is its number in records and messages.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum Level { $(#[doc = $adds] $name,)* }
-
-        /// All levels, each with what it adds, in the words of `cluster status`.
-        const LEVELS: &[(Level, &str)] = &[$((Level::$name, $adds),)*];
-    };
+/// The entries, leaves and shared files that a program can read. Each level includes the earlier ones. Its position in
+/// the list is its number in records and messages. Each level also needs a row in `LEVELS`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Level {
+    /// Records, schemas and indexes.
+    Records,
+    /// Erasures, expiry, columns, word indexes, provable collections, new groups, and moves to the archive.
+    Archives,
+    /// Records of removals from the archive, new keys for its objects, and their copies in backups.
+    OwnedArchives,
+    /// Legal holds with $regex or $cidr, the wider protection of holds, and the setting `time_field`.
+    Queries,
+    /// What collections remember about imports.
+    Imports,
+    /// Collections that only their follower writes.
+    Followers,
 }
 
-levels! {
-    Records: "records, schemas and indexes",
-    Archives: "erasures, expiry, columns, word indexes, provable collections, new groups, and moves to the archive",
-    OwnedArchives: "records of removals from the archive, new keys for its objects, and their copies in backups",
-    Queries: "legal holds with $regex or $cidr, the wider protection of holds, and the setting time_field",
-    Imports: "what collections remember about imports",
-    Followers: "collections that only their follower writes",
-}
+/// All levels in order, each with what it adds, in the words of `cluster status`.
+const LEVELS: &[(Level, &str)] = &[
+    (Level::Records, "records, schemas and indexes"),
+    (
+        Level::Archives,
+        "erasures, expiry, columns, word indexes, provable collections, new groups, and moves to the archive",
+    ),
+    (
+        Level::OwnedArchives,
+        "records of removals from the archive, new keys for its objects, and their copies in backups",
+    ),
+    (
+        Level::Queries,
+        "legal holds with $regex or $cidr, the wider protection of holds, and the setting time_field",
+    ),
+    (Level::Imports, "what collections remember about imports"),
+    (Level::Followers, "collections that only their follower writes"),
+];
 
 impl Level {
     /// The level of this program.

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::state::{Standing, Tombstone, TwoPhase};
+use super::state::{Standing, Tombstone, TwoPhase, TwoPhaseSizes};
 use super::step::{Draft, Prepared};
 use super::terms::{PrepareTerms, Share, TxnId, Verdict, conflict};
 use crate::error::{Code, Error, Result};
@@ -59,7 +59,7 @@ impl TwoPhase {
     }
 
     fn check_room(&self, draft: &Draft) -> Result<()> {
-        let (prepared, bytes, decisions) = self.sizes();
+        let TwoPhaseSizes { prepared, bytes, decisions } = self.sizes();
         let records: usize = draft.parts.iter().map(|part| part.slots.len()).sum();
         let staged_bytes = draft.payload.len() - draft.staged_at;
         let bounds = [

@@ -62,6 +62,17 @@ pub(super) struct Contents {
     pub tombstones: OrdMap<TxnId, Arc<Tombstone>>,
 }
 
+/// The sizes of the state that have limits.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct TwoPhaseSizes {
+    /// The number of prepared transactions.
+    pub prepared: usize,
+    /// Their encoded size.
+    pub bytes: u64,
+    /// The number of stored decisions.
+    pub decisions: usize,
+}
+
 /// Status of a transaction in this shard.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Standing<'a> {
@@ -128,8 +139,12 @@ impl TwoPhase {
     }
 
     /// Returns the number of prepared transactions, their size in bytes, and the number of stored decisions.
-    pub(super) fn sizes(&self) -> (usize, u64, usize) {
-        (self.prepared.len(), self.prepared_bytes, self.decisions.len())
+    pub(super) fn sizes(&self) -> TwoPhaseSizes {
+        TwoPhaseSizes {
+            prepared: self.prepared.len(),
+            bytes: self.prepared_bytes,
+            decisions: self.decisions.len(),
+        }
     }
 
     /// Returns the status of `txn` in this shard.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::judge::Resolving;
-use super::state::{Effect, Standing, Tombstone, TwoPhase};
+use super::state::{Effect, Standing, Tombstone, TwoPhase, TwoPhaseSizes};
 use super::step::{Draft, Prepared, Resolve, Step};
 use super::terms::{Decision, PrepareTerms, Share, TxnId, Verdict};
 use super::trail::StepTrail;
@@ -223,7 +223,7 @@ fn a_transaction_holds_its_keys_from_prepare_to_resolve() {
     let effect = state.apply(&Step::Resolve(end.clone())).expect("prepared");
     assert_eq!(effect, Effect::Ended(held, end));
     assert_eq!(reach(&state, Reach::Collection), None);
-    assert_eq!(state.sizes(), (0, 0, 0));
+    assert_eq!(state.sizes(), TwoPhaseSizes::default());
 }
 
 #[test]
