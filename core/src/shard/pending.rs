@@ -134,6 +134,10 @@ impl Pending {
         let keep = parts.split_off(end);
         let gone = std::mem::replace(&mut *parts, keep);
         drop(parts);
+        assert!(
+            gone.back().is_none_or(|(_, last)| last.end_seq() <= end_seq),
+            "a block ends only between two entries"
+        );
         gone.iter().map(|(_, part)| part.bytes()).sum()
     }
 

@@ -139,6 +139,10 @@ impl TableWorkers {
         self.fail_damaged(shard, collection)?;
         shard.sealer.cover(shard.context(), collection.id, unit.end_seq)?;
         // Write the tables without holding a lock.
+        debug_assert!(
+            unit.end_seq <= collection.ledger.position().end_seq,
+            "tables refer only to leaves that are in the ledger"
+        );
         let options = table_options(&shard.env, view, false);
         let primary = write_memtable(&shard.env, view, &collection.files, &unit.primary, &options)?;
         let mut indexes: Vec<Written<'_>> = Vec::with_capacity(unit.indexes.len());

@@ -119,6 +119,7 @@ impl Sealer {
             return Ok(None);
         }
         self.advance(cx, &mut next, state)?;
+        debug_assert!(next.applied >= restart.applied, "a restart point never moves back");
         next.clean = false;
         if next != *restart || !self.is_durable.load(Ordering::Acquire) {
             self.store_restart_point(cx.env, &next)?;

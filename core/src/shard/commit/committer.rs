@@ -371,6 +371,12 @@ impl Shard {
             }
             Durability::None => Ok(()),
         });
+        if result.is_ok() && (self.env.durability == Durability::Sync || stage.erases) {
+            assert!(
+                log.synced_end() >= log.written_end() || bug!("ack_before_sync"),
+                "an erasure, and any entry in mode `sync`, is durable before it is applied"
+            );
+        }
         self.committer.note_log_bytes(log.total_bytes());
         self.env.efforts.log_syncs.wrote(log.total_bytes().saturating_sub(bytes_before));
         // If the disk was full before anything was written, the log is unchanged. Any other failure disables all

@@ -205,6 +205,11 @@ impl Stage {
             }
             Journal::Closed => return Err(no_log(false)),
         };
+        debug_assert_eq!(
+            self.next_index,
+            commit_state.state.applied + 1 + self.entries.len() as u64,
+            "entries are logged with the indexes at which they are applied"
+        );
         let name = request.as_ref().map(Mark::encode);
         let meta = FrameMeta {
             shard,

@@ -276,6 +276,15 @@ impl Shard {
             self.rotate_group(&mut commit_state, &stage.rotations)?;
             return Ok(committed);
         }
+        assert_eq!(
+            stage.entries.len(),
+            stage.agreed.len(),
+            "the leader applies the same entries as its followers"
+        );
+        debug_assert!(
+            commit_state.flight.is_none() || bug!("answer_before_commit"),
+            "only one batch is in flight at a time"
+        );
         let Epoch { id: epoch, next: number } = commit_state.state.epoch;
         commit_state.flight = Some(Flight { epoch, number, entries: stage.entries });
         drop(commit_state);

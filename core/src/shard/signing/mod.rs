@@ -23,6 +23,7 @@ use std::sync::Arc;
 
 use crate::collection::{CollectionId, Status};
 use crate::error::{Code, Error, Result};
+use crate::host::bugs::bug;
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::proof::{self, Checkpoint, Note};
@@ -382,6 +383,10 @@ impl Signing {
         next: Signed,
         syncs: bool,
     ) -> Result<()> {
+        debug_assert!(
+            !lacks_signing_entry(shard, view, &next) || bug!("answer_before_commit"),
+            "a checkpoint is signed only after its signing entry is applied"
+        );
         let origin = signer.origin(&view.descriptor.log_name());
         let note = signer.sign(&Checkpoint::new(&origin, next.size, next.root)?)?;
         let note = SignedNote { signed: next, text: note.to_string() };
@@ -480,6 +485,13 @@ pub(crate) fn fetch_signed_leaves(view: &View) -> Result<()> {
         Err(error) if is_doubtful(&error) => Ok(()),
         path => path.map(drop),
     }
+}
+
+/// Whether the collection of `view` is still live, and no applied signing entry covers `head`.
+fn lacks_signing_entry(shard: &Shard, view: &View, head: &Signed) -> bool {
+    let state = shard.snapshot();
+    let current = state.view_of(&view.collection, &view.descriptor.name);
+    current.is_ok_and(|current| current.signed.is_none_or(|logged| logged.size < head.size))
 }
 
 /// Whether damaged tiles can be the reason for an error.
