@@ -60,6 +60,10 @@ impl SegmentRewrite<'_> {
         let limit = store.blocks_end(&view, number)?;
         if window.is_archived() || read_trailer(&mut window)?.is_some_and(|trailer| trailer.purged)
         {
+            // An earlier attempt may have renamed the file without making that durable.
+            if appender.is_dir_unsynced() {
+                store.sync_dir(store.dir())?;
+            }
             return Ok(());
         }
         let temporary = store.temporary_path(number);
@@ -72,11 +76,13 @@ impl SegmentRewrite<'_> {
         drop(window);
         let _replacing = store.replacing.lock();
         store.rename_segment(&temporary, number)?;
-        store.sync_dir(store.dir())?;
+        // The old file is gone, so readers need the new offsets even if the sync fails.
+        let synced = store.sync_dir(store.dir());
+        appender.note_dir(synced.is_err());
         view.replace(store.new_segment(number, trailer));
         view.epoch += 1;
         store.publish(view, appender);
-        Ok(())
+        synced
     }
 
     /// Writes and syncs the erased copy of a segment whose blocks end at `limit`.

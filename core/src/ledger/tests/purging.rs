@@ -113,6 +113,30 @@ fn a_purge_may_be_interrupted_anywhere() {
 }
 
 #[test]
+fn a_purge_whose_folder_sync_fails_keeps_the_leaves_readable_and_its_retry_is_durable() {
+    let rehearsal = Bench::new(20_000, 512);
+    let (ledger, _) = build(&rehearsal);
+    let hashes = leaf_hashes(&ledger);
+    rehearsal.disk.record_trace(true);
+    ledger.purge_bodies().expect("a sound ledger");
+    let last_sync = rehearsal.disk.trace().into_iter().rfind(|op| op.kind == OpKind::SyncDir);
+
+    let bench = Bench::new(20_000, 512);
+    let (ledger, position) = build(&bench);
+    let fault = crate::disk::simulated::Fault::Once(std::io::ErrorKind::Other);
+    bench.disk.fail_at(last_sync.expect("a purge syncs the folder").index, fault);
+    ledger.purge_bodies().expect_err("the sync fails");
+    assert_purged(&bench, &ledger, &hashes);
+
+    ledger.purge_bodies().expect("a working disk");
+    for seed in 0..8 {
+        let image = bench.disk.crash_image(crate::disk::simulated::CrashMode::M3, seed);
+        let restarted = Bench::on(image, 20_000, 512);
+        assert_purged(&restarted, &restarted.open(position), &hashes);
+    }
+}
+
+#[test]
 fn a_purge_refuses_blocks_that_differ_from_the_tiles() {
     for (has_leaf_level, tiles, index) in
         [(true, "tiles/0.dat", 50), (false, "tiles/0.half.dat", 3)]

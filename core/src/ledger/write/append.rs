@@ -200,6 +200,11 @@ impl Appender {
     pub fn note_dir(&mut self, is_unsynced: bool) {
         self.dirty.dir |= is_unsynced;
     }
+
+    /// Whether the ledger's folder has changes that a power loss could undo.
+    pub fn is_dir_unsynced(&self) -> bool {
+        self.dirty.dir
+    }
 }
 
 impl Ledger {
