@@ -6,4 +6,5 @@ mod conversions;
 mod declarations;
 mod engine;
 mod memory;
+mod promised;
 mod subjects;
