@@ -1,4 +1,4 @@
-//! Requests and answers of [`Db::manage_access`](crate::Db::manage_access): tokens, roles and tenants.
+//! Requests and responses of [`Db::manage_access`](crate::Db::manage_access): tokens, roles and tenants.
 
 pub use crate::access::{
     AccessRequest, Answer, Grant, IssuedToken, NewTenant, NewToken, Permission, Permissions,

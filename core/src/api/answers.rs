@@ -1,4 +1,5 @@
-//! Answers as programs ask for them and check them. `proof/answer` decides what is valid.
+//! Options and results of queries with a completeness proof, which is called an *answer*. `proof/answer` decides what
+//! is valid.
 
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -72,7 +73,7 @@ pub struct CheckedAnswer {
     pub origin: String,
     /// The collection, which is the last part of the origin. Compare it with the expected one.
     pub collection: String,
-    /// The filter of the question. Compare it with yours, or give yours to the check.
+    /// The filter of the proven query. Compare it with yours, or give yours to the check.
     pub filter: Document,
     /// `records`, `history` or `totals`.
     pub form: &'static str,

@@ -1,5 +1,5 @@
-//! All operations, with their name in each interface and the permission that each needs. The list is made of the facts in
-//! [`operation`]. The tests of the command line, the server and the bindings use it to find missing
+//! All operations, with their name in each interface and the permission that each needs. The list is made of the
+//! specifications in [`operation`]. The tests of the command line, the server and the bindings use it to find missing
 //! operations. Code that checks the permission of an operation that is not in this list does not compile.
 
 use crate::access::{Needs, Permission};

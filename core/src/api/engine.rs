@@ -230,7 +230,7 @@ pub trait Engine: Debug + Send + Sync {
         self.embedded().map(|database| database.shard.env.root_id)
     }
 
-    /// If this is a guest of a shared folder: a function that opens its files read-only.
+    /// If this is a local client of a shared folder: a function that opens its files read-only.
     fn shared_folder(&self) -> Option<OpenFiles<'_>> {
         None
     }
@@ -275,7 +275,7 @@ pub trait Session: Debug + Send + Sync {
         let query = FindQuery::new(given.filter.clone())?.fields(&fields)?;
         group(&aggregation, || self.find(name, &query))
     }
-    /// Commits all writes atomically. If `told` is false, returns `None` instead of building a `CommitInfo`.
+    /// Commits all writes atomically. If `wants_info` is false, returns `None` instead of building a `CommitInfo`.
     fn commit(&self, told: bool, request: Option<&RequestId>) -> Result<Option<CommitInfo>>;
     /// Like [`Session::commit`], but the result may lack the records. This can be faster.
     #[doc(hidden)]

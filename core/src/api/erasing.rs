@@ -54,7 +54,7 @@ impl Collection {
         self.list_erased(after.into(), until.into(), ListErased::default()).collect()
     }
 
-    /// Iterates over all pages of `asked` for a range of this log.
+    /// Iterates over all pages of `request` for a range of this log.
     pub(crate) fn list_erased(
         &self,
         after: LogBound,
@@ -127,9 +127,9 @@ impl Db {
         self.perform(&operation::erasure::Erasures {}).map(|file| file.text)
     }
 
-    /// Counts the records that are older than `retain_max_days`, and the dropped collections whose retention time is over.
-    /// With `confirm`, the caller states that the clock is right. This ends the database's doubt about it, and they are
-    /// erased now.
+    /// Counts the records that are older than `retain_max_days`, and the dropped collections whose retention time is
+    /// over. With `confirm`, the caller states that the clock is right. The database then trusts the clock again after
+    /// a jump, and erases them now.
     pub fn expire(&self, confirm: bool) -> Result<ExpiryReport> {
         self.perform(&Expire { confirm })
     }

@@ -14,7 +14,7 @@ pub use crate::transaction::Skipping;
 pub struct BulkRules {
     /// Items per batch.
     pub batch: usize,
-    /// The rejected items that are left out.
+    /// Which rejected items are skipped, instead of ending the call.
     pub skipping: Skipping,
 }
 

@@ -35,7 +35,7 @@ impl Mark {
         URL_SAFE_NO_PAD.encode(bytes)
     }
 
-    /// Decodes a cursor; returns `None` if [`Mark::encode`] did not create it.
+    /// Decodes a cursor; returns `None` if [`FeedPosition::encode`] did not create it.
     pub fn decode(cursor: &str) -> Option<Mark> {
         let mut bytes = [0; MARK_BYTES + CHECK_BYTES];
         let length = URL_SAFE_NO_PAD.decode_slice(cursor, &mut bytes).ok()?;

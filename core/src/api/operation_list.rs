@@ -227,9 +227,9 @@ impl Db {
 /// The state of a list that is being executed.
 struct Progress {
     transaction: Transaction,
-    /// The results of the operations so far, as [`Operation::carry_out`] returns them.
+    /// The results of the operations so far, as [`ListEntry::execute`] returns them.
     read: Vec<Option<Option<Record>>>,
-    /// Size of the documents in `read`.
+    /// Size of the documents in `results`.
     bytes: usize,
 }
 
@@ -250,7 +250,8 @@ impl OperationList {
         self.run_until(begin, request, |_| Ok(None))
     }
 
-    /// Like [`OperationList::run`]. After each failed attempt, ends with the results that `earlier` returns for its error.
+    /// Like [`OperationList::run`]. After each failed attempt, calls `recover` with the error, and ends if it returns
+    /// results.
     pub(crate) fn run_until(
         &self,
         begin: impl FnOnce() -> Result<Transaction>,
@@ -261,6 +262,7 @@ impl OperationList {
             Some(progress) => progress,
             None => Progress::begin(begin()?),
         };
+        // Retry until an attempt commits. A suspended call continues where it has stopped.
         let commit = loop {
             let error = match self.carry_on(&mut progress, request) {
                 Ok(commit) => break commit,
@@ -279,13 +281,15 @@ impl OperationList {
                 None => return Err(error),
             }
         };
+        // Merge the results of the reads and the writes, in the order of the list.
         let commit = commit.expect("commit returns its info if it is asked to");
         let mut written = commit.records;
         let mut read = progress.read.into_iter();
         written.reverse();
         let results = self.operations.iter().map(|operation| match read.next().flatten() {
             Some(record) => OperationResult::Read(record),
-            // A result that was looked up after a lost answer has its records in this order only within each collection.
+            // A result that was looked up after a lost response has its records in this order only within each
+            // collection.
             None => {
                 let at =
                     written.iter().rposition(|record| record.collection == operation.collection);

@@ -1,5 +1,6 @@
-//! The only code that reads our own messages. Servers of the commits `afe84c7`, `1852cce0`, `02196c40` and `85918c81` send
-//! no reasons and lack some fields of reports, so this file derives them from the texts.
+//! Compatibility with older servers, and the only code that parses BlockDB's own messages. Servers of the commits
+//! `afe84c7`, `1852cce0`, `02196c40` and `85918c81` send no reasons and lack some fields of reports, so this file
+//! derives them from the texts.
 //!
 //! The clients and nodes of these commits decide by the same texts. So the messages of this build must keep the phrases
 //! below, which the tests check. A new reason needs no entry here.
@@ -83,8 +84,8 @@ pub fn complete_damaged(damaged: &mut Vec<String>, not_searched: &[String]) {
     }
 }
 
-/// Whether the answer of a witness names the line that accepts a log. The protocol of witnesses has only text, so this holds
-/// for all builds.
+/// Whether the response of a witness names the line that accepts a log. The protocol of witnesses has only text, so
+/// this holds for all builds.
 pub fn names_acceptance(answer: &str) -> bool {
     matches(ACCEPTANCE, answer)
 }

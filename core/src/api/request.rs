@@ -1,24 +1,24 @@
-//! Request ids, which make repeated writes idempotent. A caller that got no answer sends the request again
+//! Request ids, which make repeated writes idempotent. A caller that got no response sends the request again
 //! with the same id, and the write takes effect once.
 //!
-//! A caller has several lanes. On each lane it sends one write at a time, with increasing numbers. The
-//! database therefore stores only one answer per lane, however many writes there are (the idea is from D.
-//! Ongaro, "Consensus: Bridging Theory and Practice", section 6.3). An id chosen by a user, such as in the
-//! header `Idempotency-Key`, is a lane of its own with a single number.
+//! A caller has several request slots, which the protocol calls *lanes*. In each slot it sends one write at a time,
+//! with increasing numbers. The database therefore stores only one response per slot, however many writes there are
+//! (the idea is from D. Ongaro, "Consensus: Bridging Theory and Practice", section 6.3). An id chosen by a user, such
+//! as in the header `Idempotency-Key`, is a slot of its own with a single number.
 
 use sha2::{Digest, Sha256};
 use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::error::{Error, Reason};
 
-/// Identifies a request. Two requests with equal lane and number are the same request.
+/// Identifies a request. Two requests with equal slot and number are the same request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct RequestId {
-    /// The lane. The caller chooses it at random.
+    /// The id of the request slot. The caller chooses it at random.
     pub lane: [u8; 16],
-    /// The number on that lane. A number lower than the last one is refused as outdated.
+    /// The number on that slot. A number lower than the last one is refused as outdated.
     pub number: u64,
-    /// How long the answer is stored, in seconds.
+    /// How long the response is stored, in seconds.
     pub keep_seconds: u32,
     /// Hash of the request's content. It detects a different request with the same id.
     pub(crate) digest: u64,
@@ -31,7 +31,7 @@ pub fn is_name_taken(error: &Error) -> bool {
     error.reason() == Some(Reason::RequestIdReused)
 }
 
-/// How long the answer to a user-chosen id is stored.
+/// How long the response to a user-chosen id is stored.
 const NAMED_KEEP_SECONDS: u32 = 24 * 3600;
 
 impl RequestId {
@@ -61,7 +61,7 @@ impl RequestId {
         RequestId::new(lane_of(caller, name.as_bytes()), 0, NAMED_KEEP_SECONDS)
     }
 
-    /// Restricts the id to one caller. No other caller gets its answer, even with the same lane and number.
+    /// Restricts the id to one caller. No other caller gets its response, even with the same slot and number.
     pub fn by(self, caller: &str) -> Self {
         RequestId { lane: lane_of(caller, &self.lane), ..self }
     }

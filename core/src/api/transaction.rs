@@ -408,7 +408,7 @@ impl Transaction {
 pub struct TransactionCollection<'t> {
     /// The session of the transaction, which executes the calls.
     session: &'t dyn Session,
-    /// The `written` of the transaction. Each successful write adds to it.
+    /// The write order of the transaction. Each successful write adds to it.
     written: &'t Mutex<WriteOrder>,
     /// The collection that each call names.
     name: String,

@@ -58,7 +58,7 @@ impl WitnessWait {
     }
 }
 
-/// The end of [`WitnessWait::for_proof`].
+/// The result of [`WitnessWait::for_proof`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Waited {
     /// Witnesses have signed the proof, or none are asked.

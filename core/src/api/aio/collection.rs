@@ -101,7 +101,7 @@ impl Collection {
         get_as_of(key: by_ref str, moment: by_value LogBound) -> Option<Record>;
         /// Why the state at an earlier time can differ from the table that the collection follows.
         warnings_at(moment: by_value LogBound) -> Vec<crate::Warning>;
-        /// The same for the period of a diff.
+        /// Like [`Collection::warnings_at`], for the period of a diff.
         warnings_between(after: by_value LogBound, until: by_value LogBound) -> Vec<crate::Warning>;
         /// Returns all revisions of `key`, the oldest first ([`crate::Collection::history`]).
         history(key: by_ref str) -> Vec<Record>;

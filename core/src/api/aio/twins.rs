@@ -1,11 +1,12 @@
-//! Runs calls of the blocking API for async code.
+//! Offloads calls of the blocking API to a thread pool. An async method is the *twin* of the blocking method that has
+//! the same name.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use crate::api::calls::{Calls, Pending, blocking};
 use crate::error::Result;
 
-/// Makes a call of the blocking API. `act` runs again if the call has to wait.
+/// Runs a call of the blocking API on the thread pool. `call` runs again from its beginning after a wait.
 pub fn wait<T: Send + 'static>(act: impl FnMut() -> Result<T> + Send + 'static) -> Pending<T> {
     Calls::shared().run(act)
 }

@@ -26,10 +26,10 @@ struct Suspended {
     step: Step,
 }
 
-/// Like [`Calls::start`](super::Calls::start), but `act` runs on this thread, and again on the thread that wakes or cancels
-/// the call. So `done` can run before this returns.
+/// Like [`Calls::start`](super::Calls::start), but `body` runs on this thread, and again on the thread that wakes or
+/// cancels the call. So `on_done` can run before this returns.
 ///
-/// Neither function may block or work for long. So `act` must be one `get`, `insert` or `put` of a client, outside of
+/// Neither function may block or work for long. So `body` must be one `get`, `insert` or `put` of a client, outside of
 /// transactions. An embedded database does not qualify, because it wakes calls while it holds its mutexes.
 pub fn start_inline<T: 'static>(
     act: impl FnMut() -> Result<T> + Send + 'static,

@@ -1,5 +1,6 @@
-//! Runs blocking calls on other threads, for programs with an event loop. A call that waits for a lock or for news gives
-//! its thread back and continues later (`host/suspension.rs`). So any number of calls can wait, and others can still run.
+//! Runs blocking calls on other threads, for programs with an event loop. A call that waits for a lock or for new
+//! records releases its thread and continues later (`host/suspension.rs`). So any number of calls can wait, and others
+//! can still run.
 //!
 //! ```text
 //!   start ──► ready ──► a thread runs the call ──► done
@@ -35,7 +36,7 @@ pub use turn::Turn;
 /// Number of threads that take the next call immediately. Further threads take one only if these are stuck, because calls
 /// usually end or wait before a thread has started.
 const THREADS: usize = 64;
-/// Maximum number of threads. Only calls that wait for something else than locks and news need so many.
+/// Maximum number of threads. Only calls that block on something other than locks and new records need so many.
 const THREADS_MAX: usize = 1024;
 /// The threads are stuck if none has taken a call for this time, in microseconds.
 const STUCK_US: u64 = 1_000;
@@ -77,9 +78,9 @@ impl Calls {
         &SHARED
     }
 
-    /// Runs `act`, which makes one call of the API, and passes its result to `done` on the same thread. After a wait,
-    /// `act` runs again from its beginning. It acts on behalf of the current thread, which may be inside a transaction.
-    /// If no thread can be started, `done` gets the error on this thread.
+    /// Runs `body`, which makes one call of the API, and passes its result to `on_done` on the same thread. After a
+    /// wait, `body` runs again from its beginning. It acts on behalf of the current thread, which may be inside a
+    /// transaction. If no thread can be started, `on_done` gets the error on this thread.
     pub fn start<T: 'static>(
         &self,
         act: impl FnMut() -> Result<T> + Send + 'static,
@@ -123,8 +124,8 @@ impl Calls {
 }
 
 impl Call {
-    /// Ends the call if it waits for a lock or for news, or when it begins to. A write that does not hold its locks yet has
-    /// no effect. One that holds them runs to its end, and later writes of its keys wait for it.
+    /// Ends the call if it waits for a lock or for new records, or when it begins to. A write that does not hold its
+    /// locks yet has no effect. One that holds them runs to its end, and later writes of its keys wait for it.
     pub fn cancel(&self) {
         self.0.cancel();
     }
@@ -154,7 +155,7 @@ impl<T> Drop for Pending<T> {
 /// Runs a call up to its end or its next wait, or ends it with an error. Returns whether it has ended.
 type Step = Box<dyn FnMut(Result<&Arc<Resumable>>) -> bool + Send>;
 
-/// Returns the step that runs `act` on behalf of the current thread, and passes its result to `done`.
+/// Returns the step that runs `body` on behalf of the current thread, and passes its result to `on_done`.
 fn step_of<T: 'static>(
     act: impl FnMut() -> Result<T> + Send + 'static,
     done: impl FnOnce(Result<T>) + Send + 'static,
@@ -199,7 +200,7 @@ enum Phase {
     Running,
     /// It has to run again when this run has ended.
     Woken,
-    /// Waits, as the entry with this key in [`State::suspended`].
+    /// Waits, as the entry with this key in [`PoolState::suspended`].
     Suspended((u64, u64)),
     Ended,
 }
@@ -257,7 +258,7 @@ struct Pool {
     clock: RealClock,
 }
 
-/// The calls and the threads of a pool, guarded by `Pool::state`.
+/// The calls and the threads of a pool, guarded by `ThreadPool::state`.
 #[derive(Debug, Default)]
 struct State {
     /// The calls that wait for a thread, oldest first.
@@ -324,7 +325,7 @@ impl Pool {
         }
     }
 
-    /// The work of a thread.
+    /// The main loop of a thread.
     fn work(self: Arc<Self>) {
         self.state.lock().idle -= 1;
         while let Some(task) = self.next() {
@@ -340,6 +341,7 @@ impl Pool {
         loop {
             let now_us = self.clock.monotonic_us();
             self.end_waits(&mut state, now_us);
+            // Take a ready call. A thread beyond the core threads does so only if the queue has stalled.
             let is_first = state.threads - state.idle <= THREADS;
             let stuck_us = state.taken_us + STUCK_US;
             let is_taken = is_first || now_us >= stuck_us;
@@ -353,12 +355,14 @@ impl Pool {
                 }
                 return Some(task);
             }
+            // End an idle thread, unless no other one is left to watch the waiting calls.
             let has_calls = !state.suspended.is_empty() || !state.ready.is_empty();
             let is_needed = state.idle == 0 && has_calls;
             if now_us >= idle_until_us && !is_needed {
                 state.threads -= 1;
                 return None;
             }
+            // Sleep until the next deadline or notification.
             let first_us = match state.ready.is_empty() {
                 true => state.suspended.first_key_value().map_or(u64::MAX, |(key, _)| key.0),
                 false => stuck_us,
@@ -376,7 +380,7 @@ impl Pool {
         self.changed.wait_for(state, Duration::from_micros(us.min(LONGEST_US)));
     }
 
-    /// Lets the calls run again whose waits last too long.
+    /// Moves the suspended calls whose deadline has passed to the ready queue.
     fn end_waits(&self, state: &mut State, now_us: u64) {
         while let Some(first) =
             state.suspended.first_entry().filter(|first| first.key().0 <= now_us)

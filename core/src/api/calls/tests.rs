@@ -1,4 +1,4 @@
-//! Calls that wait for locks and for news, without threads.
+//! Tests of calls that wait for locks and for new records, without threads.
 
 use std::sync::mpsc::{Receiver, channel};
 
@@ -204,7 +204,7 @@ fn a_turn_waits_on_the_threads_of_its_caller() {
     holder.commit().unwrap();
     block_on(turn.ready());
     assert_eq!(run().unwrap().unwrap().revision, 2);
-    // A turn that is dropped leaves the queue.
+    // A call that is dropped leaves the queue.
     let holder = place.db.begin(TransactionOptions::default()).unwrap();
     holder.collection("notes").put("a", doc! {}, None).unwrap();
     let dropped = Turn::default();

@@ -13,13 +13,13 @@ use super::Calls;
 use crate::host::suspension::{Entered, Resumable};
 
 thread_local! {
-    /// The turns that this thread runs, the innermost last.
+    /// The calls that this thread runs, the innermost last.
     static ENTERED: RefCell<Vec<Entered>> = const { RefCell::new(Vec::new()) };
 }
 
-/// A call that needs no thread while it waits for a lock or for news. The caller runs it between [`Turn::enter`] and
-/// [`Turn::leave`]. If it has to wait, the caller awaits [`Turn::ready`], and runs it again from its beginning. Dropping
-/// the turn ends the wait, and the call has no effect.
+/// A call that needs no thread while it waits for a lock or for new records. The caller runs it between
+/// [`Self::enter`] and [`Self::leave`]. If it has to wait, the caller awaits [`Self::ready`], and runs it again from
+/// its beginning. Dropping this value ends the wait, and the call has no effect.
 #[derive(Debug)]
 pub struct Turn {
     /// The state that the call keeps between its runs.
@@ -28,12 +28,12 @@ pub struct Turn {
     woken: Arc<Mutex<Woken>>,
 }
 
-/// The handover of a wakeup to the waiting task, guarded by `Turn::woken`.
+/// The handover of a wakeup to the waiting task, guarded by `CallerDrivenCall::wake_state`.
 #[derive(Debug, Default)]
 struct Woken {
-    /// Whether the call was woken since the last `Turn::enter`.
+    /// Whether the call was woken since the last `CallerDrivenCall::enter`.
     is_woken: bool,
-    /// The task that awaits `Turn::ready`. It is woken after the lock is released.
+    /// The task that awaits `CallerDrivenCall::ready`. It is woken after the lock is released.
     waker: Option<Waker>,
 }
 
@@ -62,13 +62,15 @@ impl Turn {
         ENTERED.with(|entered| entered.borrow_mut().push(self.call.enter()));
     }
 
-    /// Ends the last [`Turn::enter`] of this thread. Returns false if the call has to wait. Its result is invalid then.
+    /// Ends the last [`CallerDrivenCall::enter`] of this thread. Returns false if the call has to wait. Its result is
+    /// invalid then.
     pub fn leave() -> bool {
         let entered = ENTERED.with(|entered| entered.borrow_mut().pop());
         entered.is_none_or(Entered::leave)
     }
 
-    /// Cancels the call, as [`Call::cancel`](super::Call::cancel) does. [`Turn::ready`] then returns, and the next run fails.
+    /// Cancels the call, as [`Call::cancel`](super::Call::cancel) does. [`CallerDrivenCall::ready`] then returns, and
+    /// the next run fails.
     pub fn cancel(&self) {
         self.call.cancel();
     }

@@ -29,7 +29,8 @@ const CHECKPOINTS_MAX: usize = 3;
 const CACHE_BYTES: u64 = 4 << 20;
 
 impl Checker<'_> {
-    /// Verifies a log, of whose last leaves `new` is the tally. Calls `progress` with the number of leaves that were read.
+    /// Verifies a log. `new_leaves` summarizes its last leaves, which are read already. Calls `progress` with the
+    /// number of leaves that were read.
     pub(super) fn collection(
         &self,
         log: &SignedLog,
@@ -39,12 +40,14 @@ impl Checker<'_> {
     ) -> Result<Tally> {
         let name = &*log.name;
         let signed = log.checkpoint();
+        // Compare the log with the caller's checkpoints, receipts and answers.
         let mut continued = Vec::new();
         for held in self.held.iter().filter(|it| it.collection() == name) {
             if self.compare(held, log, report)? {
                 continued.push(held);
             }
         }
+        // Read the remaining leaves.
         let new_count = new.seqs.end - new.seqs.start;
         let new_seq = signed.size - new_count;
         let first_seq = self.first_seq(name, report)?.min(new_seq);
@@ -72,6 +75,7 @@ impl Checker<'_> {
             }
         };
 
+        // Check the writer, the times and the auditor's rules.
         let now_us = self.host.clock.wall_us();
         if self.options.verifier_keys.is_none() {
             tally.assess_writer(name, &mut report.assessment);
@@ -86,6 +90,7 @@ impl Checker<'_> {
                 &mut report.assessment,
             )?;
         }
+        // Count the erased records, and compare them with the missing documents.
         let mut removals = Removals::default();
         let receipt_seq = continued.iter().find_map(|it| Some(it.leaf.as_ref()?.0));
         let mut max_days = None;
@@ -138,7 +143,7 @@ impl Checker<'_> {
         Ok(tally)
     }
 
-    /// Whether `log` continues the checkpoint of `held`. Then it also contains the leaf of a receipt.
+    /// Whether `log` extends the checkpoint of `claim`. Then it also contains the leaf of a receipt.
     pub(super) fn compare(
         &self,
         held: &Held,
@@ -225,6 +230,7 @@ impl Checker<'_> {
         proceed: &dyn Fn(u64) -> Result<()>,
     ) -> Result<Tally> {
         in_scratch(&self.host, false, |pool, dir| {
+            // Copy the log, block by block.
             let mut ledger = None::<Ledger>;
             let mut block = Vec::new();
             let mut maps = MapCheck::default();
@@ -264,6 +270,7 @@ impl Checker<'_> {
                     "the signed log does not end with a block",
                 ));
             };
+            // Rebuild the maps from the copy, and compare them with the answer.
             let erased = tally.erased()?;
             let erasures =
                 tally.acts_of(LeafKind::Erasure).map(|act| Ok((act.seq, act.erasure()?)));

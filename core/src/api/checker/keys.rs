@@ -1,4 +1,4 @@
-//! The keys that decide in a run, and the caller's files that they have signed.
+//! Finds the keys that a verification trusts, and checks the signatures of the caller's files with them.
 
 use super::is_hidden;
 use crate::api::Db;

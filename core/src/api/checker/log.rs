@@ -15,7 +15,7 @@ use crate::host::sync::Mutex;
 use crate::host::threads::not_started;
 use crate::proof::{Checkpoint, Leaf};
 
-/// The least number of leaves for which another thread and another stream pay.
+/// The smallest number of leaves that is worth another thread and another stream.
 const PART_LEAVES_MIN: u64 = 16_384;
 /// Each part occupies a thread of the server.
 const PARTS_MAX: usize = 4;
@@ -31,11 +31,12 @@ pub struct SignedLog {
     pub observed: Observed,
 }
 
-/// What the threads of one log share.
+/// The state that the threads which read one log share.
 #[derive(Default)]
 struct Shared {
+    /// The number of leaves that all threads have read.
     read: AtomicU64,
-    /// Set when the calling thread has given up.
+    /// Set when a part has failed, so that the other threads stop.
     is_abandoned: AtomicBool,
 }
 
@@ -68,7 +69,7 @@ impl SignedLog {
         .map(drop)
     }
 
-    /// Reads `seqs` on this thread. `each` gets the leaves of each message, and ends the reading with an error.
+    /// Reads `seqs` on this thread. `on_batch` gets the leaves of each message, and can stop the read with an error.
     pub(super) fn read(
         &self,
         seqs: Range<u64>,
@@ -100,6 +101,7 @@ impl SignedLog {
             |part: u64| if part == parts { seqs.end } else { seqs.start + count / parts * part };
         let shared = Arc::new(Shared::default());
         let mut others = Vec::new();
+        // Start a thread for each part but the first, which this thread reads.
         let mut whole = (1..parts)
             .try_for_each(|part| {
                 let log = self.clone();
@@ -134,6 +136,7 @@ impl SignedLog {
                     progress(shared.read.fetch_add(count, Ordering::Relaxed) + count)
                 })
             });
+        // Combine the results in the order of the log.
         for (thread, result) in others {
             shared.is_abandoned.store(whole.is_err(), Ordering::Relaxed);
             // After a panic, `result` still has its first error.

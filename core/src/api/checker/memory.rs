@@ -1,4 +1,5 @@
-//! Continues what earlier runs have verified. The checker reads and compares, and a [`LogMemory`] stores the results.
+//! Incremental verification: continues after the leaves that earlier runs have verified. The checker reads and
+//! compares, and an [`AuditState`] stores the results.
 
 use super::{Checker, SignedLog};
 use crate::api::CollectionInfo;
@@ -18,7 +19,7 @@ pub trait LogMemory {
     /// Gets the `listed` collections, and the origins of the checkpoints that are compared. Returns the names of the collections to follow.
     fn begin(&mut self, listed: &[CollectionInfo], kept: Vec<String>) -> Result<Vec<String>>;
 
-    /// Notes the answer to a request of a checkpoint. All of them come before the first leaf is read.
+    /// Receives the response to a request for a checkpoint. All responses arrive before the first leaf is read.
     fn note_signed(&mut self, log: Option<&SignedLog>) -> Result<()>;
 
     /// Decides whether a log may be remembered, for example by its witnesses. Returns false if it is only compared.
@@ -40,14 +41,15 @@ pub trait LogMemory {
 /// Where the reading of a log continues.
 #[derive(Clone, Copy, Debug)]
 pub struct Resumed {
-    /// The first leaf that the memory needs, for example for its copy.
+    /// The first leaf that the audit state needs, for example for its copy.
     pub first_seq: u64,
     /// The first leaf that is not judged yet.
     pub new_seq: u64,
 }
 
 impl SignedLog {
-    /// Passes the leaves that `memory` lacks to it, and returns the tally of the new ones. `progress` gets the number of these.
+    /// Passes the leaves that `audit_state` lacks to it, and returns the summary of the new ones. `progress` gets the
+    /// number of these.
     pub fn follow(&self, memory: &mut dyn LogMemory, progress: &dyn Fn(u64)) -> Result<Tally> {
         let Resumed { mut first_seq, new_seq } = memory.resume(self)?;
         let size = self.checkpoint().size;
@@ -82,7 +84,7 @@ impl SignedLog {
 }
 
 impl Checker<'_> {
-    /// Compares a log with the checkpoints of the memory's keys, and follows it. Returns the tally of its new leaves.
+    /// Compares a log with the pinned checkpoints, and reads its new leaves. Returns their summary.
     pub(super) fn continue_log(
         &self,
         log: &SignedLog,

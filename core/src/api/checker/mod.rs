@@ -1,15 +1,15 @@
-//! The one checker of signed logs. It serves [`Db::verify`] of a client, the command `verify`, and each round of a monitor. It runs in
-//! the caller's process. The server is not asked for an opinion, and gets nothing of what the caller has brought.
+//! Verifies signed logs in the caller's process, for [`Db::verify`] of a client, the command `verify`, and each round
+//! of a monitor. The server only supplies data. It never sees the caller's checkpoints, receipts or answers.
 //!
 //! ```text
 //!   keys ──▶ signed checkpoint of each log ◀── consistency proof ── kept checkpoints, receipt, answer
 //!                     ▲
-//!   new leaves ──────▶│──▶ tally ──▶ memory: roots, rules, copy, alarms        memory.rs
-//!   all other leaves ▶│──▶ tally ──▶ report: rules, erasures, audit            collection.rs
+//!   new leaves ──────▶│──▶ summary ──▶ audit state: roots, rules, copy, alarms    incremental.rs
+//!   all other leaves ▶│──▶ summary ──▶ report: rules, erasures, audit             collection.rs
 //! ```
 //!
-//! A monitor has only the memory, a program has only the report, and an auditor's `verify` has both. The rules are those of
-//! `database/verify/judge`, which the check of a folder's files applies too.
+//! A monitor has only the audit state, a program has only the report, and an auditor's `verify` has both. The rules
+//! are those of `database/verify/judge`, which the check of a folder's files applies too.
 //!
 //! The system collections are read first. They name the collections that a list could leave out, and those that were dropped.
 
@@ -42,29 +42,29 @@ const SERVER: &str = "server";
 
 /// One run that reads the signed logs of a database.
 pub struct Checker<'a> {
-    /// The caller's handle, which has the keys and the checkpoints of a memory.
+    /// The caller's handle, which has the keys and the checkpoints of earlier runs.
     remembering: &'a Db,
     /// A handle that only proves that all checkpoints of this run are of one history.
     db: Db,
     options: &'a VerifyOptions,
-    /// Whether the run also reads the leaves that are remembered, and reports on all.
+    /// Whether the run also reads the leaves that earlier runs have verified, and reports on all.
     is_whole: bool,
     host: Host,
     keys: KnownKeys,
-    /// What `options` bring. A contradiction is a fault in the report.
+    /// The checkpoints, receipts and answers in `options`. A contradiction is a fault in the report.
     held: Vec<Held>,
-    /// The checkpoints in the keys of a memory. A contradiction is passed to the memory.
+    /// The checkpoints in the verifier keys of `caller_db`. A contradiction is passed to the audit state.
     kept: Vec<Held>,
 }
 
-/// A log whose new leaves a memory has got.
+/// A log whose new leaves were passed to the audit state.
 struct Followed {
     log: SignedLog,
     new: Tally,
 }
 
 impl<'a> Checker<'a> {
-    /// Verifies the leaves that `memory` lacks, with the keys and the state file of `db`.
+    /// Verifies the leaves that `audit_state` lacks, with the keys and the state file of `db`.
     pub fn follow(db: &Db, memory: &mut dyn LogMemory) -> Result<()> {
         let keys = db.trust.keys().without_requirements().into_owned();
         let options = VerifyOptions { verifier_keys: Some(keys), ..VerifyOptions::default() };
@@ -73,7 +73,8 @@ impl<'a> Checker<'a> {
         checker.run(Some(memory), &mut unused, &|_, _| {}).map(drop)
     }
 
-    /// Verifies all leaves of the logs that `options` choose. With a `memory`, the same reading also does the work of [`Checker::follow`].
+    /// Verifies all leaves of the logs that `options` choose. With an `audit_state`, the same pass also does the work
+    /// of [`Self::verify_incremental`].
     pub fn verify(
         db: &Db,
         options: &VerifyOptions,
@@ -99,7 +100,7 @@ impl<'a> Checker<'a> {
         let claims = options.claims()?;
         let keys = keys::known(db, options, report)?;
         let held = keys::verified(claims, &keys, report)?;
-        // `Checker::compare` judges the kept checkpoints.
+        // `check_consistency` compares the pinned checkpoints, so this handle does not need them.
         let mut trusted = keys.deciding.clone().unwrap_or_default();
         trusted.retain_checkpoints(|_| false);
         let own = Db { engine: db.engine.clone(), trust: Arc::new(Trust::new(trusted, None)?) };
@@ -122,6 +123,7 @@ impl<'a> Checker<'a> {
         report: &mut VerifyReport,
         progress: Progress<'_>,
     ) -> Result<Found> {
+        // Choose the collections.
         let is_of_all = self.is_whole && self.options.collection.is_none();
         let listed = if is_of_all || memory.is_some() { self.list()? } else { Vec::new() };
         let mut signed = match &mut memory {
@@ -137,6 +139,7 @@ impl<'a> Checker<'a> {
             found.asked.insert(SYSTEM_NAME.to_owned());
         }
 
+        // Read the system collections first, because they can name further collections.
         for are_systems in [true, false] {
             if is_of_all {
                 found.asked.extend(found.live.iter().cloned());
@@ -157,7 +160,8 @@ impl<'a> Checker<'a> {
                     });
                     memory.conclude(name, outcome.map(|it| &followed.insert(it).log))?;
                 }
-                // The report also describes a log that the memory has refused, so that the auditor can decide about it.
+                // The report also describes a log that the audit state has refused, so that the auditor can decide
+                // about it.
                 if found.asked.contains(name) {
                     self.read(name, followed, &mut found, report, progress)?;
                 }
@@ -176,7 +180,7 @@ impl<'a> Checker<'a> {
         Ok(listed)
     }
 
-    /// Requests the checkpoints for a memory. They all come first, so that the witnesses sign them at the same time.
+    /// Requests all checkpoints before any leaf is read, so that the witnesses sign them at the same time.
     fn sign_all(
         &mut self,
         listed: &[CollectionInfo],

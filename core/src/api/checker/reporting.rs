@@ -24,8 +24,9 @@ pub(super) struct Found {
     pub live: BTreeSet<String>,
     /// A sentence about each name that was dropped.
     pub dropped: BTreeMap<String, String>,
-    /// The number of leaves in the logs that were read, and in all that will be read.
+    /// The number of leaves in the logs that were read.
     pub done: u64,
+    /// The number of leaves in all logs of the run.
     pub total: u64,
 }
 
@@ -67,6 +68,7 @@ impl Checker<'_> {
             found.signed.push((name.to_owned(), log.checkpoint().clone()));
             found.note_described(&tally, report)
         });
+        // Decide whether an error is a fault, a gap in the report, or the end of the run.
         let Err(error) = read else { return Ok(()) };
         let is_named = self.options.collection.is_some();
         match error.code() {

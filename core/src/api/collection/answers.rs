@@ -1,4 +1,4 @@
-//! The calls of a collection that prove that nothing was left out.
+//! The calls of a collection that prove that a query result is complete.
 
 use super::Collection;
 use crate::api::answers::{FindVerifiedOptions, ProveFindOptions, VerifiedCount, record_of};
@@ -162,6 +162,7 @@ impl Verified {
                 suspension::blocking(|| collection.observe(&head.checkpoint))?.checkpoint;
             let checker = Checker::new(&head, observed.checkpoint())?;
             AnswerOptions { sum: request.sum.as_deref(), ..expected }.compare(&checker)?;
+            // The answer is older than the trusted checkpoint. Request it once more before refusing it.
             if checker.claim.covered < held && held_before.is_none() {
                 held_before = Some(held);
                 continue;

@@ -9,7 +9,7 @@ use crate::error::Result;
 
 #[doc(hidden)]
 impl Collection {
-    /// What earlier imports have remembered.
+    /// Returns the profile that earlier imports have stored.
     pub fn import_profile(&self) -> Result<ImportProfile> {
         self.perform(&GetImportProfile { collection: self.name().to_owned() })
     }
@@ -23,7 +23,7 @@ impl Collection {
         self.perform(&SwapImportProfile { collection: self.name().to_owned(), expected, next })
     }
 
-    /// The keys of the records that were erased after a place in the log, unless they are personal.
+    /// The keys of the records that were erased after a position in the log, unless they are personal.
     pub fn erased_keys(&self, after: LogBound) -> impl Iterator<Item = Result<String>> + use<> {
         let asked = ListErased { by_key: true, ..ListErased::default() };
         let erasures = self.list_erased(after, LogBound::Open, asked);

@@ -144,7 +144,7 @@ impl Collection {
     }
 
     /// [`Collection::insert_many_with`] for servers and bindings, whose items can come slowly. When `items` returns
-    /// [`Incoming::Pause`], the items before are committed and reported, although their batch is not full.
+    /// [`BulkInput::Pause`], the items before are committed and reported, although their batch is not full.
     #[doc(hidden)]
     pub fn insert_incoming(
         &self,
@@ -278,8 +278,8 @@ impl Collection {
     }
 
     /// Returns all revisions of all records in sequence order, after `after` (exclusive) and up to `until`
-    /// (inclusive). The result ends at the present. Each bound is a [`LogBound`], a [`Place`](crate::Place)
-    /// or `None`.
+    /// (inclusive). The result ends at the present. Each bound is a [`LogBound`], a
+    /// [`LogPosition`](crate::LogPosition) or `None`.
     ///
     /// Errors: `precondition_failed` if `after` belongs to another log or is beyond the end of this one. Then
     /// the database was restored from a backup, or the collection was dropped and created again.

@@ -1,4 +1,4 @@
-//! Verified reads: the calls of a collection that check each answer with the keys that the caller trusts.
+//! Verified reads: the calls of a collection that check each result with the keys that the caller trusts.
 
 use super::Collection;
 use crate::api::engine::Records;
@@ -66,7 +66,7 @@ impl Collection {
         self.compare(&origin, note)
     }
 
-    /// Like [`Collection::observe`], also for a checkpoint of an earlier log of this collection.
+    /// Like [`Collection::verify_checkpoint`], also for a checkpoint of an earlier log of this collection.
     fn compare(&self, origin: &str, note: &str) -> Result<Observed> {
         self.trust.observe(origin, note, |held_size, shown_size| {
             let from_size = held_size.min(shown_size);
@@ -130,20 +130,5 @@ impl Collection {
     pub fn leaves_verified(&self, first_seq: u64, end_seq: u64) -> Result<VerifiedLeaves> {
         self.trust.require_key()?;
         self.engine.leaves_verified(&self.name, first_seq, end_seq, &self.trust)
-    }
-
-    /// Like [`Collection::leaves_verified`] for the log `origin`, but without bodies. `visit` gets the leaves in
-    /// batches. Only programs for version 0.1 call it.
-    #[doc(hidden)]
-    pub fn visit_leaves(
-        &self,
-        origin: &str,
-        seqs: std::ops::Range<u64>,
-        visit: &mut dyn FnMut(Vec<crate::proof::Leaf>) -> Result<()>,
-    ) -> Result<()> {
-        self.trust.require_key()?;
-        self.engine.visit_leaves((&self.name, origin), seqs, &self.trust, &mut |leaves| {
-            visit(leaves.iter().map(|(leaf, _)| leaf.to_owned()).collect())
-        })
     }
 }

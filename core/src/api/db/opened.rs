@@ -38,8 +38,8 @@ struct Folders {
 }
 
 impl Folders {
-    /// Returns those of this process. A forked process gets its own, because it cannot use the databases of its parent,
-    /// and a thread of the parent may have held the mutex during the fork.
+    /// Returns the registry of this process. A forked process gets its own, because it cannot use the databases of its
+    /// parent, and a thread of the parent may have held the mutex during the fork.
     fn here() -> Arc<Folders> {
         static FOLDERS: ArcSwapOption<Folders> = ArcSwapOption::const_empty();
         let process = std::process::id();

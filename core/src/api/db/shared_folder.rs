@@ -1,17 +1,18 @@
-//! A folder that several processes use at the same time. One of them is the owner and has it open, and the others are its
-//! guests (`database/guests.rs`).
+//! A folder that several processes use at the same time. One of them is the owner and has it open, and the others are
+//! its local clients (`database/guests.rs`).
 //!
 //! ```text
-//!   open ──▶ enter ──┬─ the owner accepts a connection ──▶ guest: the client of a server
-//!              ▲     └─ no process has the folder open ──▶ owner: opens it, and serves guests
+//!   connect_or_open ─┬─ the owner accepts a connection ──▶ local client: works as the client of a server
+//!              ▲     └─ no process has the folder open ──▶ owner: opens it, and serves local clients
 //!              │
-//!              └── a guest that has lost its connection, before it repeats its calls
+//!              └── a local client that has lost its connection, before it repeats its calls
 //! ```
 //!
-//! A guest becomes the owner only when it needs the database. So processes that end one after another do not open the folder
-//! one after another. The handles of a guest stay clients, also if their own process is the owner later.
+//! A local client becomes the owner only when it needs the database. So processes that end one after another do not
+//! open the folder one after another. The handles of a local client stay clients, also if their own process is the
+//! owner later.
 //!
-//! A server must be the owner. So a guest that has taken over gives the folder back when a server waits for it.
+//! A server must be the owner. So a local client that has taken over gives the folder back when a server waits for it.
 
 use std::io::{ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
@@ -38,19 +39,21 @@ use crate::disk::VfsLock;
 use crate::error::{Code, Error, Reason, Result, Storage};
 use crate::host::Random;
 
-/// How long a guest repeats a call while no process answers. Meanwhile, another one becomes the owner.
+/// How long a local client repeats a call while no process responds. Meanwhile, another one becomes the owner.
 const CALLED_WITHIN: Duration = Duration::from_secs(60);
 /// The lowest limit of this time that `wait_ms` can set. Pings need five seconds to notice an owner that does not respond.
 const CALLED_WITHIN_MIN: Duration = Duration::from_secs(10);
 /// How long `open` waits for an owner that is opening or closing the folder. It may have to replay a long log.
 const OPENED_WITHIN: Duration = Duration::from_secs(60);
-/// The same for a command or a server, unless `wait_ms` is longer. Another command serves guests only after a moment.
+/// The same for a command or a server, unless `wait_ms` is longer. Another command serves local clients only after a
+/// moment.
 const COMMAND_OPENED_WITHIN: Duration = Duration::from_secs(2);
 /// The same for a lost connection. The call then tries again.
 const CONNECTED_WITHIN: Duration = Duration::from_millis(500);
-/// How long a guest waits for each message of the handshake. An owner that is stopped or overloaded does not send it.
+/// How long a local client waits for each message of the handshake. An owner that is stopped or overloaded does not
+/// send it.
 const WELCOMED_WITHIN: Duration = Duration::from_secs(1);
-/// How often a guest that has taken over looks for a waiting server.
+/// How often a local client that has taken over looks for a waiting server.
 const LOOK_FOR_SERVER: Duration = Duration::from_millis(100);
 /// How often a process that does not try the lock looks for an owner that is starting.
 const LOOK_FOR_OWNER: Duration = Duration::from_millis(5);
@@ -67,7 +70,7 @@ pub struct SharedFolder {
     own: Arc<Mutex<Own>>,
 }
 
-/// The database, if this process has become the owner for a handle that began as a guest.
+/// The database, if this process has become the owner for a handle that began as a local client.
 #[derive(Debug, Default)]
 enum Own {
     #[default]
@@ -76,7 +79,7 @@ enum Own {
     Closed,
 }
 
-/// The result of entering a folder.
+/// The role of this process in a shared folder.
 enum Entered {
     Owner(Arc<Database>),
     Guest(Connection),
@@ -113,8 +116,8 @@ impl SharedFolder {
         }
     }
 
-    /// Connects to the process that shares the folder `path`. `None` if there is none, and `locked` if it does not answer within
-    /// `wait_ms`. If `options` have no server, this process never becomes the owner.
+    /// Connects to the process that shares the folder `path`. `None` if there is none, and `locked` if it does not
+    /// respond within `wait_ms`. If `options` have no server, this process never becomes the owner.
     pub fn join(options: &Options, path: &Path) -> Result<Option<Db>> {
         let folder = SharedFolder::new(options, path)?;
         let clock = &options.host.clock;
@@ -122,7 +125,7 @@ impl SharedFolder {
         let patience_ms = options.wait_ms.max(COMMAND_OPENED_WITHIN.as_millis() as u64);
         let mut first_owner = None;
         while folder.connect()?.is_none() {
-            // A command that has just started does not answer yet, but the files may lack its acknowledged writes.
+            // A command that has just started does not respond yet, but the files may lack its acknowledged writes.
             let Some(owner) = terms::sharing_owner(options, &folder.dir)? else { return Ok(None) };
             // Short commands can follow each other without a pause. Those that begin later do not concern the caller.
             let is_later = *first_owner.get_or_insert_with(|| owner.clone()) != owner;
@@ -141,7 +144,7 @@ impl SharedFolder {
         }
     }
 
-    /// Returns a guest whose first call enters the folder `path`.
+    /// Returns a local client that connects to the owner of `path`, or takes over, at its first call.
     pub fn join_later(options: &Options, path: &Path) -> Result<Db> {
         SharedFolder::new(options, path)?.be_guest(options.trust()?, Remote::dialing_later)
     }
@@ -172,8 +175,8 @@ impl SharedFolder {
         Ok(Db { engine: Arc::new(remote), trust })
     }
 
-    /// Connects to the owner of the folder. If it has none, this process opens it as `path`. `patience` is how long to wait
-    /// for an owner that does not answer yet. For a process that does not serve others, `wait_ms` applies.
+    /// Connects to the owner of the folder. If it has none, this process opens it as `path`. `timeout` is how long to
+    /// wait for an owner that does not respond yet. For a process that does not serve others, `wait_ms` applies.
     fn enter(&self, path: &Path, patience: Duration) -> Result<Entered> {
         let clock = &self.options.host.clock;
         let begun_us = clock.monotonic_us();
@@ -184,7 +187,7 @@ impl SharedFolder {
         let is_server = matches!(options.participant, Participant::Server { .. });
         let mut claim = None;
         loop {
-            // Become a guest if an owner responds.
+            // Become a local client if an owner responds.
             let can_own = options.guest_server.is_some();
             let is_owner = can_own && opened::is_open(&options, &self.dir);
             let gives_way = !is_server && is_server_waiting(&options, &self.dir)?;
@@ -243,7 +246,7 @@ impl SharedFolder {
         }
     }
 
-    /// The error for an owner that does not answer.
+    /// The error for an owner that does not respond.
     fn silent(&self, owner: &str, waited_ms: u64) -> Error {
         let detail = format!(
             "the database in {} is locked by {owner}, which has not responded for {waited_ms} ms: that process is stopped, \
@@ -267,7 +270,7 @@ impl SharedFolder {
         database.serve_guests(&self.dir, server, self.options.participant)
     }
 
-    /// Connects to the owner. `None` if none answers.
+    /// Connects to the owner. Returns `None` if no owner responds.
     fn connect(&self) -> Result<Option<Connection>> {
         let socket = self.dir.join(connections::NAME);
         // Most commands find no owner, and this is all that the search costs them.
@@ -287,7 +290,7 @@ impl SharedFolder {
             stream.set_read_timeout(None)?;
             match guest.accepts(&proof, &welcome) {
                 true => Ok(stream),
-                // Somebody without the keys serves this socket.
+                // A process without the keys serves this socket.
                 false => Err(ErrorKind::ConnectionRefused.into()),
             }
         });
@@ -313,7 +316,7 @@ fn is_server_waiting(options: &Options, dir: &Path) -> Result<bool> {
     Ok(path.exists() && options.host.vfs.is_locked(&path).during("look at the lock", &path)?)
 }
 
-/// Closes the database that a guest has taken over as soon as a server waits for it. Ends with that database.
+/// Closes the database that a local client has taken over as soon as a server waits for it. Ends with that database.
 async fn give_way(own: Weak<Mutex<Own>>, options: Options, dir: PathBuf) {
     loop {
         tokio::time::sleep(LOOK_FOR_SERVER).await;
@@ -336,7 +339,7 @@ async fn give_way(own: Weak<Mutex<Own>>, options: Options, dir: PathBuf) {
     });
 }
 
-/// Whether a connection failed because no owner answers: there is none, it is ending, or it does not respond.
+/// Whether a connection failed because the owner does not exist, is shutting down, or does not respond.
 fn is_absence(kind: ErrorKind) -> bool {
     let kinds = [
         ErrorKind::NotFound,
@@ -353,7 +356,7 @@ fn is_absence(kind: ErrorKind) -> bool {
 
 impl Dial for SharedFolder {
     fn dial(&self) -> Result<Box<dyn Stream>> {
-        // Other connections of this handle wait while it enters the folder.
+        // Other connections of this handle wait during `connect_or_open`.
         let mut own = self.own.lock();
         let mut stream = match &*own {
             Own::Closed => return Err(Error::new(Code::Closed, "the database was closed")),

@@ -89,7 +89,8 @@ impl Db {
         Ok(report)
     }
 
-    /// [`Db::verify`] for a client. If the caller brings nothing, the server verifies its own files, and the report is its claim.
+    /// [`Db::verify`] for a client. If the caller supplies no keys or evidence, the server verifies its own files, and
+    /// the report is its claim.
     #[cfg(feature = "client")]
     pub(in crate::api) fn verify_server(
         &self,
@@ -147,6 +148,7 @@ impl Db {
             verdict.mention("witnesses", Standing::Open, text);
             return Ok(());
         }
+        // Check the cosignatures of each log.
         let is_named = report.collections.iter().all(|it| it.name == report.collections[0].name);
         let wait = WitnessWait::begin(source == ReportSource::Logs);
         let mut signed = 0;
@@ -184,6 +186,7 @@ impl Db {
             }
             is_complete = false;
         }
+        // Add the verdict for all logs together.
         if source == ReportSource::Folder && verdict.warnings().any(|it| it.topic == "signature") {
             verdict.require(
                 "witnesses",

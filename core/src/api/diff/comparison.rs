@@ -32,6 +32,7 @@ pub(super) struct Comparison {
     /// The last change of each field.
     authors: BTreeMap<Vec<String>, Author>,
     erased: Vec<u64>,
+    /// Whether the collection follows a table of PostgreSQL.
     is_followed: bool,
 }
 
@@ -59,7 +60,7 @@ impl Comparison {
         Ok(())
     }
 
-    /// Adds the last revision, and returns the difference. `ended` is the field that marks ended records.
+    /// Adds the last revision, and returns the difference. `soft_delete_field` marks soft-deleted records.
     pub fn finish(mut self, last: Record, ended: Option<&FieldPath>) -> Result<Change> {
         self.add(last.clone())?;
         let document = &self.previous.1;

@@ -184,7 +184,7 @@ impl Collection {
         let is_followed = settings.is_followed();
         let asked =
             ListErased { by_key: true, key: key.map(str::to_owned), ..ListErased::default() };
-        // The first page is read now, because this call refuses places of another log.
+        // The first page is read now, because this call refuses positions of another log.
         let mut erased = self.list_erased(after, until, asked);
         let first_erased = erased.next().transpose()?;
         let erased = first_erased.map(Ok).into_iter().chain(erased);
@@ -276,7 +276,7 @@ fn of_key(key: Option<&str>) -> Object {
     key.map(|key| ("$key", key)).into_iter().collect()
 }
 
-/// The condition for records after a place.
+/// The condition for records after a position.
 fn condition_after(after: LogBound) -> Option<(&'static str, Object)> {
     let seq = |seq: u64| ("$seq", Value::Int(i64::try_from(seq).unwrap_or(i64::MAX)));
     let (name, value) = match after {

@@ -12,8 +12,8 @@
 //!
 //! Batches are committed in order. After a batch that ends the call, no later one is committed.
 //!
-//! If the items arrive slowly, their source pauses ([`Incoming::Pause`]). The batch then ends, and the caller's thread
-//! waits for all results.
+//! If the items arrive slowly, their source pauses ([`BulkInput::Pause`]). The batch then ends, and the caller's
+//! thread waits for all results.
 
 mod stages;
 
@@ -41,13 +41,13 @@ use crate::transaction::{self, BatchResult, Draft, OnError, PreparedBatch, Rejec
 
 /// Number of errors that a bulk insert reports in detail. Further errors are only counted.
 const BULK_ERRORS_MAX: usize = 100;
-/// Number of batches that may be under way when the next one is begun. While some of them are committed
+/// Number of batches that may be in flight when the next one is begun. While some of them are committed
 /// together, the caller's thread prepares as many others.
 const BATCHES_AHEAD_MAX: usize = 16;
-/// Memory of the batches that may be under way when the next one is begun. One batch is always allowed.
+/// Memory of the batches that may be in flight when the next one is begun. One batch is always allowed.
 const AHEAD_BYTES_MAX: usize = 4 << 20;
-/// Most commits take less. Until then they are part of the caller's turn (`host/supervision.rs`), because they need a
-/// processor too.
+/// How long the caller keeps its permit (`host/supervision.rs`) while it waits for a commit, which needs a processor
+/// too. Most commits take less.
 const COMMIT_MAX: Duration = Duration::from_millis(20);
 /// Approximate memory of a record that is not committed yet, without its key and document.
 const RECORD_BYTES: usize = 128;
@@ -219,6 +219,7 @@ impl<'a> Bulk<'a> {
         let view = self.view.clone();
         let skipping = self.options.skipping;
         std::thread::scope(|scope| {
+            // Start the two threads that check and commit.
             let (give, take) = mpsc::channel::<PreparedBatch>();
             let (answer, outcomes) = mpsc::channel::<Outcome>();
             let stages = Arc::new(Stages::new(&target.database.shard, take, answer));
@@ -233,6 +234,7 @@ impl<'a> Bulk<'a> {
             }
             // Only the threads keep the other ends of the channels, so the channels close with them.
             drop(stages);
+            // Prepare batches on this thread, and collect their results in order.
             let mut under_way = VecDeque::new();
             while let Some((batch, places)) = begun.next().or_else(|| self.read(items)) {
                 if under_way.back().is_some_and(|last: &Places| last.end_the_call(skipping)) {
@@ -267,7 +269,7 @@ impl<'a> Bulk<'a> {
         })
     }
 
-    /// Reads the results that are there. Waits for more until at most `ahead` batches are under way.
+    /// Reads the available results. Waits for more until at most `ahead` batches are in flight.
     fn read_results(
         &mut self,
         under_way: &mut VecDeque<Places>,
@@ -279,7 +281,7 @@ impl<'a> Bulk<'a> {
             let outcome = match under_way.len() > ahead {
                 true => match outcomes.recv_timeout(COMMIT_MAX) {
                     Err(RecvTimeoutError::Timeout) => {
-                        // The commit may wait for the locks of an operation that waits for its turn.
+                        // The commit may wait for the locks of an operation that waits for a permit.
                         supervision::rest();
                         outcomes.recv().map_err(|_| lost())?
                     }
@@ -314,7 +316,7 @@ impl<'a> Bulk<'a> {
     }
 }
 
-/// The number of batches that may stay under way while the next one is read: as many of the newest ones as
+/// The number of batches that may stay in flight while the next one is read: as many of the newest ones as
 /// the limits allow.
 fn ahead_max(under_way: &VecDeque<Places>) -> usize {
     let mut bytes = 0;

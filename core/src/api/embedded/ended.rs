@@ -1,7 +1,8 @@
-//! Ended records. A collection can name a field that marks them (`ended_field`). A record whose newest revision has this
-//! field is left out of scans, queries and counts. Everything else returns it: `get`, `history`, feeds, proofs and exports.
+//! Soft deletes. A collection can name a field that marks soft-deleted records (`ended_field`). Scans, queries and
+//! counts skip a record whose newest revision has this field. Everything else returns it: `get`, `history`, feeds,
+//! proofs and exports.
 //!
-//! So the end of a record is an ordinary revision, and a revision without the field continues the record.
+//! So a soft delete is an ordinary revision, and a revision without the field restores the record.
 
 use std::borrow::Cow;
 
@@ -14,7 +15,7 @@ use crate::proof::answer::followed::{ENDED, GAPS};
 use crate::shard::read::find::Query;
 use crate::shard::state::View;
 
-/// The field that marks ended records; `None` if the collection has none.
+/// The field that marks soft-deleted records; `None` if the collection has none.
 #[derive(Clone, Debug)]
 pub struct Ended(Option<FieldPath>);
 
@@ -25,24 +26,24 @@ impl Ended {
         field.map(FieldPath::parse).transpose().map(Ended)
     }
 
-    /// The field for a query. A search in all revisions also finds those that end a record.
+    /// The field for a query. A search in all revisions also finds those that soft-delete a record.
     pub fn of_query(view: &View, all_revisions: bool) -> Result<Self> {
         if all_revisions { Ok(Ended(None)) } else { Ended::of(view) }
     }
 
-    /// Whether a record with this document is ended.
+    /// Whether a record with this document is soft-deleted.
     #[inline(always)]
     pub fn marks(&self, document: DocumentRef<'_>) -> Result<bool> {
         let Some(field) = &self.0 else { return Ok(false) };
         Ok(!Reached::in_document(document, field)?.is_missing())
     }
 
-    /// Returns the limit for reading records before ended ones are left out.
+    /// Returns the limit for the underlying scan. It has none if records can be skipped afterwards.
     pub fn limit_before(&self, limit: Option<u64>) -> Option<u64> {
         limit.filter(|_| self.0.is_none())
     }
 
-    /// Returns the first `limit` records that are not ended.
+    /// Returns the first `limit` records that are not soft-deleted.
     pub fn leave_out(
         self,
         records: impl Iterator<Item = Result<Record>> + Send + 'static,
@@ -65,7 +66,8 @@ impl Ended {
         Box::new(left.take(limit))
     }
 
-    /// Returns the query as the collection of `view` understands it: with its event time, and without ended records.
+    /// Returns the query as the collection of `view` understands it: with its event time, and without soft-deleted
+    /// records.
     pub fn query_in<'q>(view: &View, query: &'q Query) -> Result<Cow<'q, Query>> {
         let meets_gaps = view.descriptor.settings.is_followed() && meets_gaps(view, &query.filter)?;
         let hidden = if meets_gaps {
@@ -81,7 +83,7 @@ impl Ended {
         Ok(Cow::Owned(Query { filter, sort, limit, after_seq }))
     }
 
-    /// Returns the query without ended records. A filter that names the field finds them, too.
+    /// Returns the query without soft-deleted records. A filter that names the field finds them, too.
     pub fn narrow<'q>(&self, query: &'q Query) -> Cow<'q, Query> {
         match &self.0 {
             Some(field) if !query.filter.names(field) => {
@@ -92,7 +94,7 @@ impl Ended {
         }
     }
 
-    /// Returns the number of keys whose records are not ended. An index on the field makes this fast.
+    /// Returns the number of keys whose records are not soft-deleted. An index on the field makes this fast.
     pub fn count(&self, view: &View) -> Result<u64> {
         let ended = match &self.0 {
             Some(field) => view.count(&Filter::exists(field, true))?,
@@ -102,8 +104,8 @@ impl Ended {
     }
 }
 
-/// Whether a search for rows would find the record that lists the gaps. A filter on keys, positions or times of storing asks for the
-/// log as it is, as evidence does.
+/// Whether a search for rows of a followed table would find the record that lists the gaps of its history. A filter
+/// only on keys, positions or commit times reads the raw log, as evidence does.
 fn meets_gaps(view: &View, filter: &Filter) -> Result<bool> {
     let finds_ended = view.shows_all_revisions || filter.names(&FieldPath::parse(ENDED)?);
     Ok(finds_ended && (filter.is_all() || filter.needs_document()) && view.gaps()?.is_some())

@@ -92,7 +92,7 @@ pub fn watch(
     Ok(Box::new(feed))
 }
 
-/// Returns the changes in `state` after `mark` of the collections whose names begin with `prefix`, in the order of their marks.
+/// Returns the changes in `state` after `position` of the collections whose names begin with `prefix`, in feed order.
 #[cfg(all(feature = "cluster", feature = "client"))]
 pub fn events_after(
     state: &ShardState,
@@ -112,7 +112,7 @@ pub fn events_after(
 }
 
 impl Mark {
-    /// Returns the first sequence number of a collection after this mark.
+    /// Returns the first sequence number of a collection after this position.
     fn first_behind(&self, view: &View) -> Result<u64> {
         match self.id.cmp(&view.collection.id) {
             std::cmp::Ordering::Equal => Ok(self.seq.saturating_add(1)),
@@ -282,7 +282,7 @@ impl Feed {
     }
 }
 
-/// The end of a wait for news, in monotonic microseconds.
+/// The deadline of a wait for new events, in monotonic microseconds. A suspended call keeps it between its runs.
 struct WaitsUntil(u64);
 
 impl Follow for Feed {
@@ -295,9 +295,10 @@ impl Follow for Feed {
     }
 }
 
-/// The changes of several collections in one snapshot, merged in the order of their marks.
+/// The changes of several collections in one snapshot, merged in feed order.
 #[derive(Default)]
 struct Batch {
+    /// The next record of each stream, with the index of this stream.
     heads: BTreeMap<Mark, (Record, usize)>,
     streams: Vec<(CollectionId, Changes)>,
 }

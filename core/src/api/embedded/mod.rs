@@ -83,7 +83,7 @@ impl Embedded {
 
 impl Guardable for Embedded {
     fn execute(&self, execution: &dyn Execution, guard: Option<&Guard>) -> Result<()> {
-        // A server that was stalled finds the next request of the client together with the one that it has given up.
+        // After a stall, a server can receive a client's cancelled request together with its next one.
         if execution.facts().writes {
             supervision::check_caller()?;
         }

@@ -10,7 +10,7 @@ use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::shard::commit::requests::{Answer, Mark};
 
-/// The request's id with a hash of its content `asked`, or without a new hash if `asked` is empty.
+/// Returns the request's id with a hash of `content`. If `content` is empty, the id keeps its hash.
 pub fn mark(id: &RequestId, asked: &[&[u8]]) -> Mark {
     let id = if asked.is_empty() { *id } else { id.of_content(asked) };
     let RequestId { lane, number, keep_seconds, digest, .. } = id;

@@ -19,7 +19,7 @@ use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::shard::state::{ShardState, View};
 
-/// Returns the first sequence number after `after`, or `open` if no position is given. Refuses a sequence
+/// Returns the first sequence number after `after`, or `default_seq` if no position is given. Refuses a sequence
 /// number beyond the end of the log.
 pub fn first_after(
     database: &Arc<Database>,
@@ -33,8 +33,8 @@ pub fn first_after(
     first_behind(database, view, after, open)
 }
 
-/// Returns the first sequence number after `bound`, or `open` if no position is given. A plain sequence
-/// number may be beyond the end of the log.
+/// Returns the first sequence number after `bound`, or `default_seq` if no position is given. A plain sequence number
+/// may be beyond the end of the log.
 pub fn first_behind(
     database: &Arc<Database>,
     view: &View,
@@ -61,7 +61,7 @@ pub fn first_behind(
     seq.map(|seq| seq.saturating_add(1)).map_err(|error| left_to_leader(database, error))
 }
 
-/// Returns the mark after which a feed over several collections begins.
+/// Returns the position after which a feed over several collections begins.
 pub fn mark_of(database: &Arc<Database>, state: &ShardState, cursor: &str) -> Result<Mark> {
     let mark = match LogBound::parse(cursor)? {
         LogBound::Place(Place::Time(time)) => Ok(Mark::at_time(time.micros())),
@@ -77,7 +77,7 @@ pub fn mark_of(database: &Arc<Database>, state: &ShardState, cursor: &str) -> Re
     mark.map_err(|error| left_to_leader(database, error))
 }
 
-/// Refuses the mark of an event that is not in this database.
+/// Refuses the position of an event that is not in this database.
 fn check_mark(database: &Arc<Database>, state: &ShardState, mark: Mark) -> Result<()> {
     let Some(view) = state.collections.get(&mark.id) else {
         // While another process writes, the newest collections may not be visible yet.
@@ -95,8 +95,8 @@ fn check_mark(database: &Arc<Database>, state: &ShardState, mark: Mark) -> Resul
     }
 }
 
-/// Returns the mark of the record with this number and commit time; `None` if `state` has no such record. It is
-/// an error if several collections have one.
+/// Returns the feed position of the record with this number and commit time; `None` if `state` has no such record. It
+/// is an error if several collections have one.
 fn find_mark(state: &ShardState, seq: u64, time: Timestamp) -> Result<Option<Mark>> {
     let time_us = time.micros();
     let mut found: Option<CollectionId> = None;
@@ -111,7 +111,7 @@ fn find_mark(state: &ShardState, seq: u64, time: Timestamp) -> Result<Option<Mar
     Ok(found.map(|id| Mark { time_us, id, seq }))
 }
 
-/// Like [`find_mark`], for a record that the caller's state does not have. A database that was opened read-only
+/// Like [`find_position`], for a record that the caller's state does not have. A database that was opened read-only
 /// may be older than the record, so its folder is opened again.
 fn find_newer_mark(database: &Arc<Database>, seq: u64, time: Timestamp) -> Result<Mark> {
     let newest = database.open_again()?;

@@ -26,7 +26,7 @@ fn view_of(target: Target<'_>, as_of: LogBound, all_revisions: bool) -> Result<V
     Ok(target.settled_as_of(Reach::Collection, as_of)?.with_all_revisions(all_revisions))
 }
 
-/// Adds to `tally` what the history of a followed table does not cover at `as_of`. It must precede the read.
+/// Adds a warning if the history of a followed table does not cover `as_of`. It must precede the read.
 fn check_coverage(target: Target<'_>, as_of: LogBound, tally: Option<&Tally>) -> Result<()> {
     if let (LogBound::Place(Place::Time(time)), Some(tally)) = (as_of, tally) {
         tally.add(target.database.coverage_warnings(target.name, Some(time), Some(time))?);
@@ -34,7 +34,8 @@ fn check_coverage(target: Target<'_>, as_of: LogBound, tally: Option<&Tally>) ->
     Ok(())
 }
 
-/// Finds the records that match. In an attempt (`host/quick.rs`), it reads all of them at once, or gives up without an effect.
+/// Finds the records that match. In a non-blocking attempt (`host/quick.rs`), it reads all of them at once, or fails
+/// without an effect.
 pub fn find(target: Target<'_>, query: &FindQuery) -> Result<Records> {
     find_with_view(target, query).map(|(_, records)| records)
 }
@@ -82,7 +83,7 @@ pub fn count(target: Target<'_>, query: Option<&FindQuery>) -> Result<u64> {
     Ok(count)
 }
 
-/// Returns the groups that `given` describes, and what they leave out.
+/// Returns the groups that `request` describes, and warnings about skipped values.
 pub fn aggregate(target: Target<'_>, given: &Aggregate) -> Result<(Vec<Document>, Vec<Warning>)> {
     let mut aggregation = Aggregation::parse(given)?;
     let as_of = LogBound::moment(given.as_of.as_deref(), given.as_of_seq)?;
@@ -120,7 +121,7 @@ pub fn page(
     if parsed.search.sort.is_empty() {
         parsed.search.sort = Sort::parse(&["$seq".to_owned()])?;
     }
-    // After a restore, the log is another one, but the collection keeps its id.
+    // Bind the cursor to this query and this generation of the log. A restore keeps the id of the collection.
     let mut scope = view.collection.id.0.to_vec();
     scope.extend_from_slice(&view.descriptor.incarnation().to_le_bytes());
     scope.extend_from_slice(query.as_of.to_string().as_bytes());
@@ -225,7 +226,7 @@ struct Answer {
     projection: Projection,
     /// The number of results that are still to be omitted.
     skip: u64,
-    /// The receiver of what the query leaves out, until it is counted.
+    /// `None` if the caller wants no warnings, or after they were reported.
     tally: Option<(Tally, View, Query)>,
     is_empty: bool,
 }
@@ -247,7 +248,7 @@ impl Answer {
         })
     }
 
-    /// Counts what the query has left out, once.
+    /// Reports the values that the query has skipped. Later calls do nothing.
     fn report(&mut self) -> Result<()> {
         if let Some((tally, view, query)) = self.tally.take() {
             let absent = Subject::of_result(&query.filter, self.is_empty);
@@ -269,7 +270,7 @@ impl Iterator for Answer {
         loop {
             let leaf = self.found.next();
             self.is_empty &= leaf.is_none();
-            // A caller that has set a limit does not ask for the end.
+            // A caller that has set a limit may stop at the last record, so report before returning it.
             if self.tally.is_some()
                 && leaf.as_ref().is_none_or(|leaf| leaf.is_ok() && self.found.is_full())
                 && let Err(error) = self.report()

@@ -45,15 +45,15 @@ impl Target<'_> {
         self.database.shard.current().by_name(self.name).cloned()
     }
 
-    /// Returns the view for reading `reach`. If a transaction over several shards is prepared but not
-    /// resolved there, waits for its end.
+    /// Returns the view for reading the keys in `scope`. If a transaction over several shards has prepared writes to
+    /// them, waits until it is resolved.
     pub fn settled(&self, reach: Reach<'_>) -> Result<View> {
         self.database.check_open()?;
         self.database.shard.readers().settled_view(self.name, reach)
     }
 
-    /// [`Target::settled`] for a read that ends at `until`. The records of a prepared transaction get later times and positions than all
-    /// applied entries. So a read that ends within these entries does not wait.
+    /// [`CollectionRef::resolved_view`] for a read that ends at `until`. The records of a prepared transaction get
+    /// later times and positions than all applied entries. So a read that ends within these entries does not wait.
     fn settled_until(&self, reach: Reach<'_>, until: LogBound) -> Result<View> {
         if until == LogBound::Open {
             return self.settled(reach);
@@ -70,9 +70,9 @@ impl Target<'_> {
         if is_applied { Ok(view.clone()) } else { self.settled(reach) }
     }
 
-    /// Returns the view for reading `reach` in the newest state or at an earlier moment: after the commit of the record
-    /// `as_of`, or after all records committed up to its time. Errors: `precondition_failed` if the log has no such record,
-    /// and `unavailable` if this node may lack records of that moment.
+    /// Returns the view for reading `scope` in the newest state or at an earlier moment: after the commit of the
+    /// record `as_of`, or after all records committed up to its time. Errors: `precondition_failed` if the log has no
+    /// such record, and `unavailable` if this node may lack records of that moment.
     pub fn settled_as_of(&self, reach: Reach<'_>, as_of: LogBound) -> Result<View> {
         let horizon = Horizon::of(&self.database.shard, as_of);
         let newest = self.settled_until(reach, as_of)?;
@@ -144,7 +144,7 @@ impl Target<'_> {
         Ok(Item { key, document })
     }
 
-    /// Runs `act` and counts it in the collection's statistics.
+    /// Runs `body` and counts it in the collection's statistics.
     pub fn counted<T>(
         &self,
         view: &View,
@@ -273,7 +273,7 @@ impl Target<'_> {
         found.map_or(Ok(None), |leaf| Record::found(self.name, key, leaf))
     }
 
-    /// [`Target::get`] in the newest state or in an earlier one. Also returns the view that was read.
+    /// [`CollectionRef::get`] in the newest state or in an earlier one. Also returns the view that was read.
     pub fn get_with_view(
         &self,
         key: &str,
@@ -359,7 +359,7 @@ impl Target<'_> {
         self.changes_with_view(span).map(|(_, records)| records)
     }
 
-    /// Like [`Target::changes`], but also returns the state at the end of the range.
+    /// Like [`CollectionRef::changes`], but also returns the state at the end of the range.
     pub fn changes_with_view(&self, span: Span) -> Result<(View, Records)> {
         let horizon = Horizon::of(&self.database.shard, span.until);
         let view = self.settled_until(Reach::Collection, span.until)?;

@@ -1,4 +1,4 @@
-//! Calls of servers in collections with personal keys, whose records can be erased with their keys, and short queries.
+//! Tests of versions and paginated histories after the erasure of personal keys, and of non-blocking queries.
 
 use super::parts::Revisions;
 use super::version::{self, Expected, Known};

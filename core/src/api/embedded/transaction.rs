@@ -33,7 +33,7 @@ pub struct EmbeddedSession {
     actor: Actor,
 }
 
-/// Begins a transaction. Its records name `actor`. `owner` comes from the previous attempt, if there was one.
+/// Begins a transaction. Its records name `actor`. `lock_owner` comes from the previous attempt, if there was one.
 pub fn begin(
     database: &Arc<Database>,
     options: TransactionOptions,

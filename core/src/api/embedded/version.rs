@@ -22,7 +22,7 @@ use crate::shard::state::View;
 pub struct Version {
     /// The id of the collection. Ids are never reused.
     pub collection: CollectionId,
-    /// The number of the collection's log. A restored database begins new logs.
+    /// The generation of the collection's log. A restored database begins new logs.
     pub incarnation: u64,
     /// The record's sequence number.
     pub seq: u64,
@@ -139,6 +139,7 @@ pub fn put(
         }
         Expected::Present | Expected::NoneOf(_) => {}
     }
+    // The hash of this text is stored with the request id, so the `Debug` output must stay the same.
     let asked = format!("{expected:?}");
     let put = |document: Document, mark: Option<Mark>| {
         // The condition is checked in the log that is written to.

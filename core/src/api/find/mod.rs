@@ -161,8 +161,8 @@ impl Find {
         self
     }
 
-    /// Searches all revisions of each key, and not only the newest one. They include the revisions that end a record, but
-    /// no erased ones. With [`Find::as_of`], they are those that were committed up to that moment.
+    /// Searches all revisions of each key, and not only the newest one. They include soft deletes, but no erased
+    /// revisions. With [`Find::as_of`], they are those that were committed up to that moment.
     ///
     /// ```
     /// # let dir = tempfile::tempdir().unwrap();

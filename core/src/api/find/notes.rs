@@ -1,4 +1,4 @@
-//! What a query has left out, because it could not compare or sort a value.
+//! Warnings about the records that a query has skipped, because it could not compare or sort a value.
 
 use crate::api::find::{Find, FindQuery};
 use crate::collection::query::{Tally, Warning};
@@ -36,12 +36,12 @@ impl Find {
 }
 
 impl FindQuery {
-    /// [`Find::tallying`]. A transaction does not count.
+    /// Like [`Find::tallying`]. A query in a transaction collects no warnings.
     pub fn tallying(self, tally: &Tally) -> Self {
         FindQuery { tally: Some(tally.clone()), ..self }
     }
 
-    /// Passes entries to the caller, if it wants them.
+    /// Passes warnings to the caller, if it collects them.
     pub(crate) fn report(&self, left_out: impl IntoIterator<Item = Warning>) {
         if let Some(tally) = &self.tally {
             tally.add(left_out);

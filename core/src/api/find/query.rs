@@ -42,7 +42,7 @@ pub struct FindQuery {
     pub all_revisions: bool,
     /// Maximum size of the documents of a page, unless it has a single one.
     pub(crate) page_bytes_max: Option<usize>,
-    /// Receives what the query leaves out.
+    /// Receives warnings about the values that the query skips.
     pub(crate) tally: Option<Tally>,
 }
 

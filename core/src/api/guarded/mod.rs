@@ -71,7 +71,7 @@ impl Db {
 }
 
 impl Guarded {
-    /// Returns what the caller's tenant may still write. Refuses the write if the tenant has reached a limit.
+    /// Returns the remaining quota of the caller's tenant. Refuses the write if the tenant has reached a limit.
     fn room(&self) -> Result<Room> {
         match &self.guard.principal.tenant {
             Some(tenant) => tenant.room(&self.database),
@@ -231,6 +231,7 @@ impl Engine for Guarded {
         committed: Committed<'_>,
     ) -> Result<BulkResult> {
         check!(self, "insert_many", name);
+        // End the input when the quota is used up, or when the caller loses the permission.
         let room = self.room()?;
         let batch = options.batch.max(1) as u64;
         let mut records = 0;

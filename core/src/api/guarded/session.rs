@@ -57,7 +57,7 @@ macro_rules! check {
 }
 
 impl GuardedSession {
-    /// Runs `commit` if the caller still has the same rights, and its tenant has room for the writes.
+    /// Runs `commit` if the caller still has the same rights, and the writes fit into the quota of its tenant.
     fn checked<T>(&self, commit: impl FnOnce() -> Result<T>) -> Result<T> {
         let now = self.guard.now().inspect_err(|_| self.session.rollback())?;
         if now.rights != self.guard.principal.rights {

@@ -1,4 +1,4 @@
-//! Answers, which prove that nothing was left out.
+//! Completeness proofs, called *answers*, which show that a query result omits no record.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -91,7 +91,7 @@ pub struct AnswerPiece {
 impl Answer for AnswerPiece {}
 
 impl ProveFind {
-    /// The question. A sum implies totals.
+    /// Returns the query to prove. A sum implies totals.
     pub fn question(&self) -> Result<Question> {
         let form = Form::of(self.history, self.totals || self.sum.is_some())?;
         Ok(Question { filter: self.filter.clone(), form, as_of_seq: self.as_of_seq })

@@ -19,7 +19,7 @@ use crate::error::{Code, Result};
 /// The operations of this file.
 pub const OPERATIONS: &[Offer] = &[
     Offer::generic::<CreateCollection>(),
-    // Its answer is a stream, because a database can have many collections.
+    // Its response is a stream, because a database can have many collections.
     Offer::typed(
         on_database("collections", "Lists collections.")
             .http("GET /collections")

@@ -1,4 +1,4 @@
-//! The facts about an operation. Everything that interfaces need to offer it follows from them.
+//! The specification of an operation: everything that the interfaces need to offer it.
 
 use crate::access::{Needs, Permission};
 use crate::error::Code;
@@ -15,7 +15,7 @@ pub enum On {
 }
 
 impl On {
-    /// The name in [`Facts::path`].
+    /// The name in [`OperationSpec::path`].
     pub const fn as_str(self) -> &'static str {
         match self {
             On::Database => "database",
@@ -38,8 +38,8 @@ pub enum Scope {
     RootGroup,
 }
 
-/// The facts about an operation, with its name in each interface. A name is `None` if the interface offers the operation
-/// in another form.
+/// The specification of an operation, with its name in each interface. A name is `None` if the interface offers the
+/// operation in another form.
 #[derive(Clone, Copy, Debug)]
 pub struct Facts {
     /// The object it is called on.
@@ -52,7 +52,7 @@ pub struct Facts {
     pub needs: Needs,
     /// Whether it can change something.
     pub writes: bool,
-    /// Whether a client may send it again after it got no answer. A second execution then has no other effect.
+    /// Whether it is idempotent, so that a client may send it again after it got no response.
     pub can_repeat: bool,
     /// Whether it can take long and reports its progress.
     pub reports_progress: bool,
@@ -144,12 +144,12 @@ impl Facts {
         Facts { needs: Needs::Anywhere(permission), ..self }
     }
 
-    /// It changes something. If a client gets no answer, it does not send the operation again.
+    /// It changes something. If a client gets no response, it does not send the operation again.
     pub const fn writes(self) -> Facts {
         Facts { writes: true, can_repeat: false, ..self }
     }
 
-    /// It changes something. If it is executed twice, the second execution has no effect and returns the same.
+    /// It is an idempotent write: a second execution has no effect, and returns the same result.
     pub const fn writes_once(self) -> Facts {
         Facts { writes: true, can_repeat: true, ..self }
     }
@@ -179,7 +179,8 @@ impl Facts {
         Facts { is_feed: true, ..self }
     }
 
-    /// The data that it concerns. The default is [`Scope::AllGroups`] for the database, and otherwise [`Scope::Named`].
+    /// The data that it concerns. The default is [`OperationScope::AllGroups`] for the database, and otherwise
+    /// [`OperationScope::Named`].
     pub const fn scope(self, scope: Scope) -> Facts {
         Facts { scope, ..self }
     }

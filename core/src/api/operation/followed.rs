@@ -1,4 +1,5 @@
-//! The owner and the coverage of a followed collection. These operations are parts of following and of reading.
+//! Operations on a collection that follows a table of PostgreSQL: which follower owns it, and which times its history
+//! covers.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

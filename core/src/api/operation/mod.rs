@@ -1,12 +1,12 @@
-//! Operations that are described in one place: name, arguments, answer, permission, effect and repeatability. Everything
-//! else follows from this description.
+//! Operations that are described in one place: name, arguments, response, permission, effect and idempotence.
+//! Everything else follows from this description.
 //!
 //! ```text
-//!   struct SetSchema { collection, schema }        facts: name, permission, effect, routes, a sentence
+//!   struct SetSchema { collection, schema }        spec: name, permission, effect, routes, a sentence
 //!          │ Db::perform                                  │
-//!          ▼                                              ├──▶ Guarded: rights, audit log
+//!          ▼                                              ├──▶ AuthorizedEngine: rights, audit log
 //!   Engine::perform ──┬── embedded: SetSchema::run        ├──▶ remote: whether a call may be repeated
-//!                     ├── guarded: checks, then the same  ├──▶ server: HTTP route, OpenAPI, gRPC `Perform`
+//!                     ├── authorized: checks, then runs   ├──▶ server: HTTP route, OpenAPI, gRPC `Perform`
 //!                     └── remote: gRPC `Perform`          ├──▶ bindings: `Db::perform_named`
 //!                                                         └──▶ api/catalogue.rs, docs/reference/interfaces.md
 //! ```
@@ -17,7 +17,7 @@
 //! and the arguments to the native function `perform`, so the Rust code in `bindings/` does not change.
 //!
 //! Operations that are called very often, or that return streams, are typed methods of [`Engine`] instead. Here they
-//! have only their facts (`records.rs`).
+//! have only their specification (`records.rs`).
 
 pub mod access;
 pub mod aggregation;
@@ -65,7 +65,7 @@ pub trait Operation: Serialize + DeserializeOwned + JsonSchema + Debug + 'static
     /// The result.
     type Answer: Answer;
 
-    /// Everything that interfaces need to know about it.
+    /// Its specification, from which the interfaces are generated.
     const FACTS: Facts;
 
     /// The collection that it concerns. The caller needs the permission there, or in all collections if this is `None`.
@@ -81,7 +81,7 @@ pub trait Operation: Serialize + DeserializeOwned + JsonSchema + Debug + 'static
         None
     }
 
-    /// The facts about this execution. Some depend on the arguments.
+    /// The specification for this execution, which can depend on the arguments.
     fn facts(&self) -> Facts {
         Self::FACTS
     }
@@ -102,13 +102,13 @@ pub trait Answer: Serialize + DeserializeOwned + JsonSchema + Send + 'static {
     /// Removes the keys and values of records that the caller may not read. `collection` is that of the operation.
     fn hide(&mut self, _guard: &Guard, _collection: Option<&str>) {}
 
-    /// Fills the fields that the answer of an earlier server lacks.
+    /// Fills the fields that the response of an earlier server lacks.
     fn complete(&mut self) {}
 }
 
 impl Answer for () {}
 
-/// How the caller of a long operation follows and ends it.
+/// Progress reporting and cancellation of a long operation.
 #[derive(Clone)]
 pub struct Control<'a> {
     /// Receives the amount of work done, and the total.
@@ -134,7 +134,7 @@ pub struct Context<'a> {
     pub actor: &'a Actor,
     /// The rights of the caller. `None` if the caller has the files of the database.
     pub guard: Option<&'a Guard>,
-    /// How the caller follows the operation.
+    /// Progress reporting and cancellation.
     pub control: &'a Control<'a>,
 }
 
@@ -164,15 +164,15 @@ pub trait Execution {
     fn hold(&self) -> Option<&str>;
     /// [`Operation::check_limits`]
     fn check_limits(&self, database: &Database, guard: &Guard) -> Result<()>;
-    /// How the caller follows it.
+    /// Progress reporting and cancellation.
     fn control(&self) -> &Control<'_>;
-    /// Executes the operation, and keeps its answer.
+    /// Executes the operation, and stores its response.
     fn run(&self, database: &Arc<Database>, actor: &Actor, guard: Option<&Guard>) -> Result<()>;
     /// The arguments, for a server.
     fn arguments(&self) -> Result<Document>;
-    /// Keeps the answer of a server.
+    /// Decodes and stores the response of a server.
     fn answered(&self, json: &str) -> Result<()>;
-    /// Applies [`Answer::hide`] to the answer that was kept.
+    /// Applies [`OperationResponse::hide`] to the stored response.
     fn hide(&self, guard: &Guard);
 }
 

@@ -12,10 +12,10 @@ use crate::api::engine::Engine;
 use crate::document::{Document, Value};
 use crate::error::{Code, Error, Result};
 
-/// An operation as servers offer it.
+/// An entry in the registry of operations.
 #[derive(Clone, Copy, Debug)]
 pub struct Offer {
-    /// Its facts.
+    /// Its specification.
     pub facts: Facts,
     /// How to execute it by its name. `None` if it is a typed method of [`Engine`].
     pub generic: Option<Generic>,
@@ -24,16 +24,16 @@ pub struct Offer {
 /// The functions of an operation that can be executed by its name.
 #[derive(Clone, Copy, Debug)]
 pub struct Generic {
-    /// Executes the operation with its arguments as a document. Returns the answer as JSON.
+    /// Executes the operation with its arguments as a document. Returns the response as JSON.
     pub perform: fn(&dyn Engine, &Document, &Control<'_>) -> Result<String>,
     /// The JSON Schema of the object with its arguments.
     pub arguments: fn(&mut SchemaGenerator) -> Schema,
-    /// The JSON Schema of its answer.
+    /// The JSON Schema of its response.
     pub answer: fn(&mut SchemaGenerator) -> Schema,
 }
 
 impl Offer {
-    /// Executes the operation for a client that has sent its arguments. Returns the answer as JSON.
+    /// Executes the operation for a client that has sent its arguments. Returns the response as JSON.
     pub fn perform(&self, db: &Db, arguments: &Document, control: &Control<'_>) -> Result<String> {
         match &self.generic {
             Some(generic) => (generic.perform)(&*db.engine, arguments, control),
@@ -46,7 +46,7 @@ impl Offer {
         Offer { facts, generic: None }
     }
 
-    /// [`Offer::typed`] for a list of operations.
+    /// [`Registration::typed`] for a list of operations.
     pub const fn typed_all<const COUNT: usize>(facts: [Facts; COUNT]) -> [Offer; COUNT] {
         let mut offers = [Offer::typed(facts[0]); COUNT];
         let mut at = 0;
@@ -75,8 +75,8 @@ impl Offer {
 }
 
 impl Db {
-    /// Executes the operation `path`, such as `collection.due`, for a language binding. Returns the answer as JSON. A long
-    /// operation ends early if the call of this thread is cancelled.
+    /// Executes the operation `path`, such as `collection.due`, for a language binding. Returns the response as JSON.
+    /// A long operation ends early if the call of this thread is cancelled.
     ///
     /// ```
     /// use blockdb::{Db, doc};
@@ -106,7 +106,8 @@ impl Db {
 
 /// The gRPC method that executes an operation by its name.
 pub const PERFORM: &str = "Perform";
-/// The same for operations with [`Facts::is_of_node`]. A node of a cluster recognises its own requests by their path.
+/// The same for operations with [`OperationSpec::is_of_node`]. A node of a cluster recognises its own requests by
+/// their path.
 pub const PERFORM_ON_NODE: &str = "PerformOnNode";
 
 fn perform_document<O: Operation>(

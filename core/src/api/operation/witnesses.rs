@@ -1,4 +1,4 @@
-//! Cosignatures of witnesses. The client or the server asks the witnesses, and the database stores their answers.
+//! Cosignatures of witnesses. The client or the server requests them, and the database stores them.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

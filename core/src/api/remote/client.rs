@@ -38,7 +38,7 @@ pub struct Remote {
 }
 
 impl Remote {
-    /// Connects, and checks that a server answers. A server that is starting has `starts_within` for this.
+    /// Connects, and checks that a server responds. Waits up to `startup_timeout` for a server that is starting.
     pub fn connect(
         urls: &str,
         timeout: Duration,
@@ -60,7 +60,7 @@ impl Remote {
         Ok(Remote::over(transport, random))
     }
 
-    /// Connects to a server without an address.
+    /// Connects to the process that owns a shared folder. It has no network address.
     pub fn dialing(
         server: Arc<dyn Dial>,
         timeout: Duration,
@@ -133,7 +133,7 @@ impl Remote {
         let mut nothing = Object::new();
         nothing.insert("$key", Object::from_iter([("$in", Vec::<Value>::new())]));
         let asked = AggregateRecords { collection: name.to_owned(), query: query.filter(nothing) };
-        // The answer is remembered, so this must not run again because of a wait.
+        // The response is remembered, so this must not run again because of a wait.
         suspension::blocking(|| perform(self, &asked, &Control::default())).map_err(|error| {
             match error.code() {
                 Code::InvalidArgument => Error::new(
@@ -147,10 +147,10 @@ impl Remote {
         Ok(())
     }
 
-    /// Gets the current position in the log of a cluster, because the answers in a stream do not include it.
+    /// Gets the current position in the log of a cluster, because the responses in a stream do not include it.
     pub(super) fn note_written(&self) {
         if self.transport.is_spread() {
-            // If no node answers within the timeout, reads fail as well.
+            // If no node responds within the timeout, reads fail as well.
             let _ = ask!(self.transport, Repeat::Safe, list_collections, greeting());
         }
     }

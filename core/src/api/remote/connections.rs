@@ -24,11 +24,12 @@ use crate::error::Result;
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 /// Time limit for a connection to one of several nodes. The machine may have vanished.
 const CONNECTED_WITHIN: Duration = Duration::from_secs(3);
-/// Interval of pings to one of several nodes during a call, and time limit for the answer. A node whose process hangs is
-/// given up then. The limit is not shorter, because on a slow link a ping waits for the data before it.
+/// Interval of pings to one of several nodes during a call.
 const PING_EVERY: Duration = Duration::from_secs(1);
+/// A node that does not respond to a ping within this time counts as failed. The timeout is not shorter, because on a
+/// slow link a ping waits for the data before it.
 const PING_WITHIN: Duration = Duration::from_secs(4);
-/// Maximum size of an answer's headers. Servers of earlier versions send all violations of a schema in them.
+/// Maximum size of a response's headers. Servers of earlier versions send all violations of a schema in them.
 const HEADER_BYTES_MAX: u32 = 256 << 10;
 
 /// The connections to one address. Clones share them.
@@ -49,8 +50,8 @@ impl fmt::Debug for Connections {
 }
 
 impl Connections {
-    /// Prepares the connections to `url`. They are opened when they are needed. If the client `has_others`, it soon
-    /// gives up a node that does not respond. Otherwise a server that stops responding is given up after `timeout`.
+    /// Prepares the connections to `url`. They are opened when they are needed. If the client `has_other_nodes`, it
+    /// soon fails over from a node that does not respond. Otherwise it waits for `timeout`.
     pub(super) fn new(
         url: &str,
         timeout: Duration,
@@ -114,7 +115,7 @@ impl Address {
         self.identity.check(self.url.as_deref().unwrap_or_default(), headers)
     }
 
-    /// The status of a request that failed without an answer.
+    /// The status of a request that failed without a response.
     fn failure(&self, error: StdError) -> Status {
         match &self.url {
             Some(url) => of_connection(url, error),

@@ -1,5 +1,5 @@
-//! Opens the connections of a client: over TCP, or through [`Dial`] if the server has no address, because it is another
-//! process that has a shared folder open.
+//! Opens the connections of a client: over TCP, or through [`LocalDial`] if the server has no address, because it is
+//! another process that has a shared folder open.
 
 use std::fmt::Debug;
 use std::sync::{Arc, Weak};
@@ -37,7 +37,7 @@ pub trait Dial: Debug + Send + Sync {
 #[derive(Clone, Debug)]
 pub(super) enum Dialer {
     Network(HttpConnector),
-    /// Does not keep the server's [`Dial`] alive, because the library drops this later than the client.
+    /// Does not keep the server's [`LocalDial`] alive, because the library drops this later than the client.
     Local(Weak<dyn Dial>),
 }
 
@@ -88,7 +88,7 @@ mod tests {
     use crate::api::remote::routes::Destination;
     use crate::api::remote::transport::{Repeat, Transport, calling};
 
-    /// A folder whose owner does not answer, except that the third connection finds no database.
+    /// A folder whose owner does not respond, except that the third connection finds no database.
     #[derive(Debug)]
     struct Folder {
         dials: AtomicU32,

@@ -1,5 +1,5 @@
-//! Feeds of a server's events. After a connection error, and if the server has given up a slow reader, a feed reconnects and
-//! continues after the last event that it returned. So no event is lost or repeated.
+//! Feeds of a server's events. After a connection error, and if the server has disconnected a slow reader, a feed
+//! reconnects and continues after the last event that it returned. So no event is lost or repeated.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -67,7 +67,7 @@ pub struct Feed {
     failed: Option<Error>,
     /// Lets another thread end the feed.
     stopper: Stopper,
-    /// Notified by the stopper. If the transport is closed, [`Transport::closing`] reports it instead.
+    /// Notified by the stopper. If the transport is closed, [`ClientTransport::subscribe_closed`] reports it instead.
     stopped: Arc<Notify>,
 }
 
@@ -93,8 +93,8 @@ fn hear(mut stream: Streaming<v1::Events>, stopped: Arc<Notify>, client: &Transp
     })
 }
 
-/// Connects, and waits for the first message. For a feed that `follows`, the server sends it immediately. After that, no
-/// event is missed. If it ends the feed instead, because it is stopping, another server or the next one at this address
+/// Connects, and waits for the first message. For a live feed, the server sends it immediately. After that, no event
+/// is missed. If it ends the feed instead, because it is stopping, another server or the next one at this address
 /// continues it. The first past event can take longer to find.
 async fn open(
     transport: Arc<Transport>,
@@ -188,7 +188,7 @@ impl Feed {
         }
     }
 
-    /// Waits for the next message, at most for `left`, or without a limit. Returns `None` if none arrived.
+    /// Waits for the next message, at most for `remaining`, or without a limit. Returns `None` if none arrived.
     fn hear(&mut self, left: Option<Duration>) -> Result<Option<Heard>> {
         let Some(mut hearing) = self.hearing.take() else { return Ok(None) };
         let call = suspension::here().filter(|_| left != Some(Duration::ZERO));
@@ -228,7 +228,7 @@ impl Feed {
     }
 }
 
-/// The end of a wait for news. `None` if it has no limit.
+/// The deadline of a wait for new events, which a suspended call keeps between its runs. `None` if it has no limit.
 struct WaitsUntil(Option<Instant>);
 
 impl Follow for Feed {
@@ -303,7 +303,8 @@ impl Iterator for Feed {
             match heard.and_then(|heard| self.take(heard)) {
                 Ok(true) => {}
                 Ok(false) => return None,
-                // The caller reads slowly. The next stream ends at a later present.
+                // The server has disconnected this slow reader. The new stream also includes the events committed
+                // meanwhile.
                 Err(error) if error.code() == Code::RateLimited => {
                     if let Err(error) = suspension::blocking(|| self.connect()) {
                         return Some(Err(error));

@@ -1,5 +1,5 @@
-//! The first call of a client. It checks that a server answers, and waits for a server that is starting, or for a cluster
-//! that elects its leader.
+//! The first call of a client. It checks that a server responds, and waits for a server that is starting, or for a
+//! cluster that elects its leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::error::{Code, Error, Result};
 
 /// Pause after all addresses have failed.
 const LOOK_AGAIN: Duration = Duration::from_millis(200);
-/// Time limit for one of several addresses. A node answers within 8 seconds, also if its cluster elects no leader.
+/// Time limit for one of several addresses. A node responds within 8 seconds, also if its cluster elects no leader.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(10);
 
 /// A request that every user may make. The result is empty, because no collection's name begins with `~`.
@@ -23,9 +23,9 @@ pub fn greeting() -> v1::ListCollectionsRequest {
     v1::ListCollectionsRequest { prefix: "~".to_owned(), ..Default::default() }
 }
 
-/// Greets the addresses of `transport` in turn until one answers, at most for the timeout of a call. If the client does not
-/// need the leader of a cluster, any answer of a node is enough. An address where no server listens is reported after
-/// `starts_within`.
+/// Probes the addresses of `transport` one by one until one responds, at most for the timeout of a call. If the client
+/// does not need the leader of a cluster, any response of a node is enough. An address where no server listens is
+/// reported after `startup_timeout`.
 pub fn greet(
     transport: &Arc<Transport>,
     needs_leader: bool,
@@ -60,7 +60,7 @@ pub fn greet(
         let waits = now - begun < starts_within;
         let can_pass = (is_answer && count > 1) || (waits && !is_lasting(&status));
         hopeless = if can_pass { 0 } else { hopeless + 1 };
-        // The answer of a server explains more than a failed connection to another address.
+        // The response of a server explains more than a failed connection to another address.
         if is_answer || !matches!(reason, Some((true, _))) {
             reason = Some((is_answer, error));
         }
@@ -82,7 +82,7 @@ pub fn greet(
     })
 }
 
-/// Greets one address. `None` if it does not answer before `deadline`.
+/// Probes one address. Returns `None` if it does not respond before `deadline`.
 fn ask(transport: &Arc<Transport>, deadline: Instant) -> Option<Result<(), Status>> {
     let asked = transport.clone();
     transport.wait(async move {
@@ -92,7 +92,7 @@ fn ask(transport: &Arc<Transport>, deadline: Instant) -> Option<Result<(), Statu
                     |mut client: Client| async move { client.list_collections(greeting()).await };
                 return asked.ask_once(&Destination::CURRENT, list).await.map(drop);
             }
-            // A read that any node may answer, also if the cluster has no leader. Earlier versions do not know it.
+            // A read that any node may serve, also if the cluster has no leader. Earlier versions do not know it.
             let get = |mut client: Client| async move {
                 client.get_each(v1::GetEachRequest::default()).await
             };

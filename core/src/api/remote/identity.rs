@@ -1,7 +1,7 @@
 //! Makes sure that all addresses of a client belong to one database. Otherwise writes would go to another database as
 //! soon as the first server fails.
 //!
-//! The first answer contains the id of the database. Later requests contain this id, and a server with another
+//! The first response contains the id of the database. Later requests contain this id, and a server with another
 //! database refuses them before it does anything. So this needs no messages of its own. Servers of earlier versions
 //! ignore the header.
 //!
@@ -41,13 +41,14 @@ pub fn split_database(urls: &str) -> Result<(&str, Option<CollectionId>)> {
 pub(super) struct Identity {
     /// The id, and the address that returned it.
     known: OnceLock<(HeaderValue, String)>,
+    /// Whether the client has more than one address.
     has_others: bool,
     /// The id that the addresses name.
     named: Option<CollectionId>,
 }
 
 impl Identity {
-    /// For a client with several addresses if it `has_others`. They may have `named` their database.
+    /// `expected_id` is the id after `?database=` in the addresses, if they have one.
     pub fn new(has_others: bool, named: Option<CollectionId>) -> Self {
         let known = named.map_or_else(OnceLock::new, |id| {
             let id = HeaderValue::try_from(id.to_string());
@@ -82,7 +83,7 @@ impl Identity {
     pub fn check(&self, url: &str, headers: &HeaderMap) -> Result<()> {
         let Some(id) = headers.get(DATABASE) else { return Ok(()) };
         if id != OTHER {
-            // Another address may have answered first. Its requests are compared from now on.
+            // Another address may have responded first. Its requests are compared from now on.
             let _ = self.known.set((id.clone(), url.to_owned()));
             return Ok(());
         }

@@ -23,7 +23,7 @@ const MESSAGE_ITEMS_MAX: usize = 1000;
 const MESSAGE_ITEM_BYTES: usize = 1 << 20;
 /// Number of messages in the queue, so that the next one is encoded while one is sent.
 const MESSAGES_AHEAD: usize = 4;
-/// How often the client shows that it is alive. By default, a server gives it up after a minute without a message.
+/// How often the client shows that it is alive. By default, a server disconnects it after a minute without a message.
 const ALIVE_EVERY: Duration = Duration::from_secs(10);
 
 /// Sends empty messages until the import ends, because the caller can take any time for its next item.
@@ -36,7 +36,7 @@ async fn keep_alive(messages: mpsc::WeakSender<v1::InsertManyRequest>) {
     }
 }
 
-/// Inserts `items` into the collection `name`. Calls `committed` after each batch.
+/// Inserts `items` into the collection `name`. Calls `on_commit` after each batch.
 pub fn insert_many(
     remote: &Remote,
     name: &str,
@@ -56,7 +56,7 @@ pub fn insert_many(
         pause: false,
     };
     let _need = remote.transport.driver.need();
-    // The server answers before it has any item. Until then, the call can be repeated at another address.
+    // The server responds before it has any item. Until then, the call can be repeated at another address.
     let opened = Arc::new(Mutex::new(None));
     let opening = opened.clone();
     let begin = move |mut client: Client| {
@@ -97,7 +97,7 @@ pub fn insert_many(
             heard(answer)?;
         }
         let give = give.clone();
-        // A closed channel means that the server has sent its final answer, which is read below.
+        // A closed channel means that the server has sent its final response, which is read below.
         if !remote.transport.wait(async move { give.send(message).await.is_ok() }) {
             break;
         }

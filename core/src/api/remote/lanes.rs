@@ -1,11 +1,12 @@
-//! The ids of a client's writes. The client numbers its writes, and each one in progress has its own lane. So the server
-//! recognizes a repeated write, and stores only one answer per lane.
+//! The ids of a client's writes. The client numbers its writes, and each one in progress has its own request slot,
+//! which the protocol calls `lane`. So the server recognizes a repeated write, and stores only one response per slot.
 //!
-//! A write that was given up can arrive late, or wait in the server. So each call names such writes, and the server refuses
-//! them, at the latest when they hold their locks. The header has ranges, which only writes in progress divide. So it stays short.
+//! A write counts as cancelled when the client stops waiting for it, also after a timeout. It can still arrive late,
+//! or wait in the server. So each call names such writes, and the server refuses them, at the latest when they hold
+//! their locks. The header has ranges, which only writes in progress divide. So it stays short.
 //!
-//! A new leader or an earlier server does not know these ranges, but refuses a lower number on a lane. Only a `put` can replace
-//! a later write. So the next `put` of a key also takes the lane of one that was given up.
+//! A new leader or an earlier server does not know these ranges, but refuses a lower number on a slot. Only a `put`
+//! can replace a later write. So the next `put` of a key also takes the slot of one that was cancelled.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,19 +22,20 @@ use crate::api::request::RequestId;
 use crate::error::Result;
 use crate::host::{Random, suspension};
 
-/// How long the server stores the last answer of a lane, in seconds. Calls are repeated for a shorter time.
+/// How long the server stores the last response of a slot, in seconds. Calls are repeated for a shorter time.
 pub const KEEP_SECONDS: u32 = 3600;
-/// The header with the writes that a client has given up: its id, and the bounds of the ranges. Each bound is written as its
-/// distance from the previous one. All are hexadecimal, and separated by dots.
+/// The header with the writes that a client has cancelled: its id, and the bounds of the ranges. Each bound is written
+/// as its distance from the previous one. All are hexadecimal, and separated by dots.
 pub const GIVEN_UP: &str = "blockdb-given-up";
 /// The header with the id of a client and the number of its operation, in the same form. Other writes have both in their request id.
 pub const WRITE: &str = "blockdb-write";
 /// Bounds in a header, which then has about 5 KB. Older ranges are joined, so the writes in progress between them fail.
 const BOUNDS_MAX: usize = 2000;
-/// With more puts than this, the lanes of those that were given up are forgotten. A client has fewer calls in progress.
+/// With more puts than this, the slots of those that were cancelled are forgotten. A client has fewer calls in
+/// progress.
 const PUTS_MAX: usize = 16_384;
 
-/// The id of the client that has a lane. The last four bytes distinguish the lanes of one client.
+/// The id of the client that has a slot. The last four bytes distinguish the slots of one client.
 pub fn client_of(lane: [u8; 16]) -> u128 {
     u128::from_be_bytes(lane) >> 32
 }
@@ -49,34 +51,36 @@ pub fn read(header: &str) -> Option<(u128, Vec<u64>)> {
     Some((u128::from_str_radix(client, 16).ok()?, numbers.collect::<Option<_>>()?))
 }
 
-/// The writes whose end a client has not seen, and its lanes.
+/// The writes whose end a client has not seen, and its slots.
 #[derive(Debug, Default)]
 pub struct Writes(Mutex<State>);
 
-/// The state of `Writes`. Its one mutex assigns the number and the lane of a write together.
+/// The state of `WriteTracker`. Its one mutex assigns the number and the slot of a write together.
 #[derive(Debug, Default)]
 struct State {
-    /// The random id of the client, which is part of the id of each lane.
+    /// The random id of the client, which is part of the id of each slot.
     client: u128,
-    /// The number of the newest write. All lanes share this counter.
+    /// The number of the newest write. All slots share this counter.
     last: u64,
-    /// Whether each write was given up. A cancelled call sets its flag at once, before its caller can make the next call.
+    /// Whether each write was cancelled. A cancelled call sets its flag at once, before its caller can make the next
+    /// call.
     open: BTreeMap<u64, Arc<AtomicBool>>,
-    /// The numbers of the puts that the server may still execute, by the hash of their key and their lane.
+    /// The numbers of the puts that the server may still execute, by the hash of their key and their slot.
     puts: BTreeMap<(u64, u32), u64>,
-    /// The lanes whose last write has ended, and which can be reused.
+    /// The slots whose last write has ended, and which can be reused.
     free_lanes: Vec<u32>,
-    /// The number of the newest lane.
+    /// The number of the newest slot.
     lanes: u32,
 }
 
 impl Writes {
-    /// Draws the id of the client, so that no other client has its lanes.
+    /// Draws the id of the client, so that no other client has its slots.
     pub fn draw_client(&self, random: &dyn Random) {
         self.0.lock().client = client_of(random.array());
     }
 
-    /// Numbers a write. It is given up when `is_cancelled` is set, or when it is dropped before [`Sent::end`].
+    /// Numbers a write. It is cancelled when `is_cancelled` is set, or when it is dropped before
+    /// [`InFlightWrite::end`].
     pub fn begin(self: &Arc<Self>, is_cancelled: Arc<AtomicBool>) -> Sent {
         self.begin_for(None, is_cancelled)
     }
@@ -101,8 +105,9 @@ impl Writes {
         Sent { writes, client: *client, lane, number: *last, key, keeps_lane }
     }
 
-    /// Runs `act` with the caller's request id, or else with a new one. After a temporary error, the write is given up. The
-    /// first step must run on the caller's thread, because it takes the flag of the call. `put` has the collection and the key of a put.
+    /// Runs `send` with the caller's request id, or else with a new one. After a temporary error, the write counts as
+    /// cancelled. The first poll must run on the caller's thread, because it takes the cancellation flag of the call.
+    /// `put` has the collection and the key of a put.
     pub async fn request<T, F: Future<Output = Result<T>>>(
         self: &Arc<Self>,
         given: Option<RequestId>,
@@ -125,7 +130,8 @@ impl Writes {
         done
     }
 
-    /// The value of the header [`GIVEN_UP`], or `None` if no write was given up. It includes all that earlier values have named.
+    /// The value of the header [`GIVEN_UP`], or `None` if no write was cancelled. It includes all that earlier values
+    /// have named.
     pub fn header(&self) -> Option<String> {
         let mut state = self.0.lock();
         let mut bounds = Vec::new();
@@ -160,17 +166,17 @@ pub struct Sent {
     pub(super) number: u64,
     /// The hash of its key, if it is a put.
     key: Option<u64>,
-    /// Whether an earlier put on its lane can still take effect.
+    /// Whether an earlier put on its slot can still take effect.
     keeps_lane: bool,
 }
 
 impl Sent {
-    /// Notes that the server has ended the write. Until then, a later write on its lane would have to wait for it. A write that
-    /// was cancelled before stays given up.
+    /// Notes that the server has ended the write. Until then, a later write on its slot would have to wait for it. A
+    /// write that was cancelled before stays cancelled.
     pub fn end(self) {
         let mut state = self.writes.0.lock();
         let put = self.key.map(|key| (key, self.lane));
-        // A later put may have the lane by now.
+        // A later put may have the slot by now.
         if !self.keeps_lane && put.is_none_or(|put| state.puts.get(&put) == Some(&self.number)) {
             put.and_then(|put| state.puts.remove(&put));
             state.free_lanes.push(self.lane);

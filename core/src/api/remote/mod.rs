@@ -1,18 +1,18 @@
 //! A server's database, as an implementation of [`Engine`](crate::api::engine::Engine) over gRPC.
 //!
 //! ```text
-//!   Db::connect ──▶ Remote ──▶ Transport: one runtime, and connections to each address
+//!   Db::connect ──▶ Remote ──▶ transport: one runtime, and connections to each address
 //!                     │          ├─ a call is repeated after a temporary error if that is safe,
 //!                     │          │  until the timeout
 //!                     │          ├─ routes: a call on a collection goes to the leader of its group
-//!                     │          ├─ waiting: a caller blocks its thread, or needs none
+//!                     │          ├─ completion: a caller blocks its thread, or needs none
 //!                     │          ├─ driver: a caller that is alone reads and writes the socket itself
 //!                     │          ├─ connections, pool: calls never wait for long streams
 //!                     │          ├─ call_stream: short calls that follow one another share a stream
 //!                     │          └─ dialing: the server is another process that has a shared folder open
-//!                     ├─ shared: inserts, reads and proofs of several callers share gRPC calls
-//!                     ├─ lanes: each write has a request id, so a repeated one has one effect
-//!                     ├─ parts: long answers arrive in several messages
+//!                     ├─ batching: inserts, reads and proofs of several callers share gRPC calls
+//!                     ├─ request_slots: each write has a request id, so a repeated one has one effect
+//!                     ├─ multipart: long responses arrive in several messages
 //!                     └─ verified: receipts are checked here, with the keys that this client trusts
 //! ```
 //!
@@ -162,10 +162,10 @@ impl ConnectOptions {
     }
 
     /// Connects to a server, and waits up to the timeout if it is still starting. `urls` may contain several
-    /// addresses of one cluster, separated by commas, as in `http://a,b,c`; the first one that answers is used.
+    /// addresses of one cluster, separated by commas, as in `http://a,b,c`; the first one that responds is used.
     /// With `?database=ID` at the end, servers of other databases refuse the client.
     /// Errors: `invalid_argument` for an invalid address, or if the addresses belong to different databases;
-    /// `unavailable` if no server answers in time.
+    /// `unavailable` if no server responds in time.
     pub fn connect(&self, urls: &str) -> Result<Db> {
         let trust = self.surroundings.trust()?;
         let timeout = Duration::from_millis(self.timeout_ms.max(1));

@@ -1,5 +1,5 @@
-//! Puts together the answers that a server sends in several parts. No part is larger than gRPC clients accept
-//! by default, unless it has a single, large item. A server of an earlier version sends the whole answer in one
+//! Puts together the responses that a server sends in several parts. No part is larger than gRPC clients accept
+//! by default, unless it has a single, large item. A server of an earlier version sends the whole response in one
 //! message.
 
 use std::sync::Arc;
@@ -178,8 +178,9 @@ pub async fn collections(transport: Arc<Transport>, prefix: String) -> Result<Ve
     }
 }
 
-/// `in_parts!(transport, method_in_parts, method, request, join)` makes a call whose answer comes in several messages, which `join`
-/// puts together. A server of an earlier version only knows `method`, which returns a single message.
+/// `in_parts!(transport, method_in_parts, method, request, join)` makes a call whose response comes in several
+/// messages, which `join` puts together. A server of an earlier version only knows `method`, which returns a single
+/// message.
 macro_rules! in_parts {
     ($transport:expr, $method_in_parts:ident, $method:ident, $request:expr, $join:expr) => {{
         let (transport, request) = ($transport, $request);
@@ -227,7 +228,7 @@ pub async fn commit(
     in_parts!(transport, commit_in_parts, commit, request, join)
 }
 
-/// Joins the messages of an answer. Returns `None` if the server has not executed the call, because it is of an
+/// Joins the messages of a response. Returns `None` if the server has not executed the call, because it is of an
 /// earlier version that lacks the method.
 async fn joined<T>(
     answer: Result<Response<Streaming<T>>, Status>,

@@ -1,4 +1,4 @@
-//! Operations that a server executes by their name. Their arguments are sent as a document, and the answer is JSON.
+//! Operations that a server executes by their name. Their arguments are sent as a document, and the response is JSON.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ pub fn perform(transport: &Arc<Transport>, execution: &dyn Execution) -> Result<
         arguments: Some(wire::document(&execution.arguments()?)),
     };
     let repeat = if facts.can_repeat { Repeat::Safe } else { Repeat::UntilSent };
-    // The deadline applies to the whole answer, unless the operation reports its progress.
+    // The deadline applies to the whole response, unless the operation reports its progress.
     let is_whole = !facts.reports_progress;
     let is_of_node = facts.is_of_node;
     let collection = execution.collection().filter(|_| !is_of_node);
@@ -32,7 +32,7 @@ pub fn perform(transport: &Arc<Transport>, execution: &dyn Execution) -> Result<
     let write = facts.writes.then(|| (transport.writes.clone(), suspension::stop_flag()));
     let begun = transport.ask(transport.deadline(), repeat, to, move |mut client: Client| {
         let mut request = inside::request(request.clone());
-        // After any error it counts as given up, which does no harm if the server has ended it.
+        // After any error the write counts as cancelled, which does no harm if the server has ended it.
         let sent = write.as_ref().map(|(writes, is_cancelled)| writes.begin(is_cancelled.clone()));
         let id = sent.as_ref().map(|sent| format!("{:x}.{:x}", sent.client, sent.number));
         if let Some(id) = id.and_then(|id| id.parse().ok()) {
@@ -72,7 +72,7 @@ pub fn perform(transport: &Arc<Transport>, execution: &dyn Execution) -> Result<
     execution.answered(&json)
 }
 
-/// Reports the progress of an operation to the caller, and returns the answer.
+/// Reports the progress of an operation to the caller, and returns the response.
 fn follow(
     transport: &Transport,
     execution: &dyn Execution,

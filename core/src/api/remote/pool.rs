@@ -4,8 +4,8 @@
 //! A feed may never end, and a call can wait for a lock that another call of the same client has to release. So another
 //! connection is opened before this limit is reached.
 //!
-//! Only requests of the same [`Use`] share a connection. Otherwise a short call would wait behind the data of a long
-//! scan, or behind an import that the server reads slowly.
+//! Only requests of the same [`TrafficClass`] share a connection. Otherwise a short call would wait behind the data of
+//! a long scan, or behind an import that the server reads slowly.
 
 use std::fmt;
 use std::pin::Pin;
@@ -18,8 +18,8 @@ use parking_lot::Mutex;
 
 use crate::error::{Code, Error, Result};
 
-/// Requests on one connection at the same time. Servers should allow at least 100 (RFC 9113, section 6.5.2). Some are
-/// left, because a server can notice the end of a request later than the client.
+/// Requests on one connection at the same time. Servers should allow at least 100 (RFC 9113, section 6.5.2). The rest
+/// is a margin, because a server can notice the end of a request later than the client.
 pub const REQUESTS_MAX: u32 = 90;
 /// Connections to one server. By default a server accepts 128 from one machine.
 const CONNECTIONS_MAX: usize = 100;
@@ -34,9 +34,9 @@ pub const fn connection_window_bytes(stream_bytes: u32) -> u32 {
 /// How a request uses its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Use {
-    /// A short request and a short answer. The server may wait for a lock before it answers.
+    /// A short request and a short response. The server may wait for a lock before it answers.
     Call,
-    /// A long answer, or one without an end.
+    /// A long response, or one without an end.
     Stream,
     /// A long request. The server may read it slowly and then reads nothing else from this connection, so it has a
     /// connection to itself.
@@ -44,7 +44,7 @@ pub enum Use {
 }
 
 impl Use {
-    /// The use of a gRPC request with this path.
+    /// The class of a gRPC request with this path.
     pub fn of(path: &str) -> Use {
         match path.rsplit('/').next().unwrap_or_default() {
             "InsertMany" => Use::Upload,
@@ -54,7 +54,7 @@ impl Use {
     }
 }
 
-/// The number of requests of each [`Use`] on a connection.
+/// The number of requests of each [`TrafficClass`] on a connection.
 type Load = [u32; 3];
 
 /// Returns the number of the connection for a request, out of those with these loads. `None` if it needs another one.
@@ -81,7 +81,7 @@ struct Shared<C> {
     /// [`REQUESTS_MAX`], or the limit of the server if that is lower.
     requests_max: AtomicU32,
     /// The connections, and the load of each at the same index. None is ever removed, so the index
-    /// in a `Place` stays valid.
+    /// in a `ConnectionPermit` stays valid.
     connections: Mutex<(Vec<C>, Vec<Load>)>,
 }
 
@@ -113,8 +113,8 @@ impl<C: Clone> Pool<C> {
         self.0.requests_max.fetch_min(requests_max.max(1), Ordering::Relaxed);
     }
 
-    /// Returns the connection for a request. It counts there until the returned [`Place`] is dropped. `too_large` if
-    /// all connections are full.
+    /// Returns the connection for a request. It counts there until the returned [`ConnectionPermit`] is dropped.
+    /// `too_large` if all connections are full.
     pub fn take(&self, used: Use) -> Result<(C, Place<C>)> {
         let requests_max = self.0.requests_max.load(Ordering::Relaxed);
         let mut connections = self.0.connections.lock();
@@ -140,7 +140,7 @@ impl<C: Clone> Pool<C> {
     }
 }
 
-/// The place of a request on its connection.
+/// Counts a request in the load of its connection until it is dropped.
 pub struct Place<C> {
     pool: Pool<C>,
     number: usize,
@@ -153,7 +153,7 @@ impl<C> Drop for Place<C> {
     }
 }
 
-/// The body of a response. Its request keeps its [`Place`] until the body has ended or is dropped.
+/// The body of a response. Its request keeps its [`ConnectionPermit`] until the body has ended or is dropped.
 pub struct Placed<B, C> {
     body: B,
     place: Option<Place<C>>,

@@ -1,4 +1,4 @@
-//! How new the data of a client's reads must be, and which nodes of a cluster answer them.
+//! Read consistency: how fresh the data of a client's reads must be, and which nodes of a cluster serve them.
 
 use std::fmt;
 use std::str::FromStr;
@@ -13,14 +13,14 @@ use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use crate::error::{Error, Result};
 use crate::text::duration::{self, MILLISECONDS, SECONDS};
 
-/// The header with the [`Reads`] of a request. Any node may answer a read that has it.
+/// The header with the [`Reads`] of a request. Any node may serve a read that has it.
 pub const READS: &str = "blockdb-reads";
 /// The value of that header for reads that may return old data.
 pub const LOCAL: &str = "local";
-/// The header with a position in the cluster's log. In an answer, the node has applied the log up to this
+/// The header with a position in the cluster's log. In a response, the node has applied the log up to this
 /// position. In a request, it is the newest position that the client has received.
 pub const SEEN: &str = "blockdb-seen";
-/// The header with the address of the leader, in answers that another node forwarded from it.
+/// The header with the address of the leader, in responses that another node forwarded from it.
 pub const LEADER: &str = "blockdb-leader";
 /// The header of a response with the group of its collection, if the cluster has several groups.
 pub const GROUP: &str = "blockdb-group";
@@ -82,12 +82,12 @@ impl FromStr for Reads {
     }
 }
 
-/// The headers of reads that any node may answer.
+/// The headers of reads that any node may serve.
 #[derive(Clone, Debug)]
 pub(super) struct Mark {
     /// The value of the header `READS`.
     reads: MetadataValue<Ascii>,
-    /// The log position in `Spread::seen`. It is only read here.
+    /// The log position in `ReadBalancer::seen_position`. It is only read here.
     seen: Arc<AtomicU64>,
 }
 
@@ -130,7 +130,7 @@ impl Spread {
         Ok(Mark { reads, seen: self.seen.clone() })
     }
 
-    /// Stores the log position from the headers of an answer, if it is the newest.
+    /// Stores the log position from the headers of a response, if it is the newest.
     pub fn note_seen(&self, headers: &MetadataMap) {
         if let Some(place) = headers.get(SEEN).and_then(|value| value.to_str().ok()?.parse().ok()) {
             self.seen.fetch_max(place, Ordering::AcqRel);

@@ -1,9 +1,9 @@
 //! Remembers the group of each collection and the leader of each group, in a cluster with several Raft groups. So a call
 //! on one collection goes directly to the node that executes it.
 //!
-//! The entries come from the headers of answers. A missing or outdated entry is harmless, because every node forwards
-//! calls, and the answer corrects the entry. A single server and a cluster with one group do not send these headers. Their
-//! clients never take the lock in this file, and copy no names.
+//! The entries come from the headers of responses. A missing or outdated entry is harmless, because every node
+//! forwards calls, and the response corrects the entry. A single server and a cluster with one group do not send these
+//! headers. Their clients never take the lock in this file, and copy no names.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -21,10 +21,9 @@ pub const GROUPS_MAX: usize = 1024;
 /// Which node a call is sent to.
 #[derive(Clone, Debug)]
 pub struct Destination {
-    /// Whether the nodes of a cluster take turns in answering. This is only for reads of clients that have set how new
-    /// the data must be.
+    /// Whether the node is chosen round-robin. This is only for reads of clients that have set a read consistency.
     pub is_spread: bool,
-    /// The collection of the call. `None` if it has none, or if no answer has named a group yet.
+    /// The collection of the call. `None` if it has none, or if no response has named a group yet.
     collection: Option<Box<str>>,
 }
 
@@ -32,7 +31,7 @@ impl Destination {
     /// The current address of the client, which all calls of transactions and of the whole database use.
     pub const CURRENT: Destination = Destination { is_spread: false, collection: None };
 
-    /// The next node in turn if the call `is_spread`, and otherwise the current address.
+    /// The next node in round-robin order if the call `is_balanced`, and otherwise the current address.
     pub fn any(is_spread: bool) -> Self {
         Destination { is_spread, collection: None }
     }
@@ -42,14 +41,14 @@ impl Destination {
 /// server cannot direct the client and its token to any other address.
 #[derive(Debug, Default)]
 pub struct Routes {
-    /// True once an answer has named a group.
+    /// True once a response has named a group.
     has_groups: AtomicBool,
     /// Responses add entries, and a failed call removes its leader. The lock is never held during a
     /// call.
     known: Mutex<KnownRoutes>,
 }
 
-/// The routing tables, guarded by `Routes::known`.
+/// The routing tables, guarded by `RouteCache::tables`.
 #[derive(Debug, Default)]
 struct KnownRoutes {
     /// The group of each collection, by its name.
@@ -81,7 +80,7 @@ impl Routes {
         known.leaders.get(known.groups.get(collection)?).copied()
     }
 
-    /// Stores the `group` and its `leader` from the answer to a call. An answer names no leader if the node has not
+    /// Stores the `group` and its `leader` from the response to a call. A response names no leader if the node has not
     /// forwarded the call. The known leader is kept then.
     pub fn note(&self, to: &Destination, group: u32, leader: Option<usize>) {
         self.has_groups.store(true, Ordering::Relaxed);
@@ -121,7 +120,7 @@ pub fn insert_bounded<K: Eq + Hash, V>(map: &mut HashMap<K, V>, len_max: usize, 
 mod tests {
     use super::*;
 
-    /// Routes of a client that has received an answer with a group.
+    /// Routes of a client that has received a response with a group.
     fn routes() -> Routes {
         let routes = Routes::default();
         routes.note(&Destination::CURRENT, 0, None);

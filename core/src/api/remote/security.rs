@@ -60,7 +60,7 @@ impl Credentials {
         Credentials { database: database.map(header), ..self }
     }
 
-    /// Adds the headers of reads that any node may answer.
+    /// Adds the headers of reads that any node may serve.
     pub(super) fn reading(self, mark: Mark) -> Self {
         Credentials { mark: Some(mark), ..self }
     }

@@ -45,19 +45,18 @@ pub struct RemoteSession {
     started_us: i64,
     /// Kept so that the next attempt begins with the same options.
     options: TransactionOptions,
-    /// The state as far as this client knows it. Only `set` changes it, and the lock is never held
-    /// during a call.
+    /// The state as far as this client knows it. Only `finish` changes it, and the lock is never held during a call.
     state: Mutex<TransactionState>,
     /// Shared with the iterators, because a failed read can also abort the transaction.
     progress: Arc<Progress>,
-    /// The writes of this transaction that have no response yet. If one was given up, the
+    /// The writes of this transaction that have no response yet. If one was cancelled, the
     /// transaction cannot commit.
     writes: Arc<Writes>,
     /// Renews the lease while the transaction is open.
     renewing: JoinHandle<()>,
 }
 
-/// What a transaction shares with the iterators over its records.
+/// The state that a transaction shares with the iterators over its records.
 #[derive(Debug, Default)]
 struct Progress {
     /// Whether the commit has begun.
@@ -119,7 +118,7 @@ async fn renew(transport: Weak<Transport>, id: String) {
 }
 
 impl RemoteSession {
-    /// Begins a transaction before `deadline`. `again` is the id of the previous attempt, whose age the new one keeps.
+    /// Begins a transaction before `deadline`. It keeps the age of the attempt `previous_id`.
     pub fn begin(
         transport: &Arc<Transport>,
         deadline: Instant,
@@ -178,8 +177,8 @@ impl RemoteSession {
         Ok(Box::new(self.noted(records)?.map(noted)))
     }
 
-    /// Rolls the transaction back and fails if it was aborted, or if a write was given up before the commit began. The server
-    /// may stage such a write at any time, also after a later one.
+    /// Rolls the transaction back and fails if it was aborted, or if a write was cancelled before the commit began.
+    /// The server may stage such a write at any time, also after a later one.
     fn check_usable(&self) -> Result<()> {
         let has_open_write =
             !self.progress.is_committing.load(Ordering::Acquire) && self.writes.header().is_some();

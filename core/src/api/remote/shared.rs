@@ -1,19 +1,19 @@
-//! Sends single inserts, reads and requests for receipts of several callers in shared gRPC calls, because such a call
-//! costs more than the work that it asks for.
+//! Batches single inserts, reads and requests for receipts of several callers into shared gRPC calls, because such a
+//! call costs more than the work that it asks for.
 //!
 //! ```text
 //!   caller ──▶ queue ──▶ sender, a task ──▶ Insert or InsertEach, Get or GetEach, Prove or ProveEach
 //!      ▲                     │
-//!      └────── answer ◀──────┘    a caller without an answer makes the call itself
+//!      └───── response ◀─────┘    a caller without a response makes the call itself
 //! ```
 //!
-//! A request is sent at once if no call is under way. Otherwise it waits in the queue, and the next call
-//! carries all waiting requests. If the call under way is slow, a waiting caller starts another sender after
-//! `PATIENCE`. So slow calls and long distances delay other callers by a few milliseconds at most.
+//! A request is sent at once if no call is in flight. Otherwise it waits in the queue, and the next call
+//! carries all waiting requests. If the call in flight is slow, a waiting caller starts another sender after
+//! `BATCH_WAIT_MAX`. So slow calls and long distances delay other callers by a few milliseconds at most.
 //!
 //! In a cluster with several groups, each group has queues of its own, because a node executes a shared call in the group
-//! of its first request. Requests for other groups get no answer. Their callers then make the call themselves, and so the
-//! client learns their group.
+//! of its first request. Requests for other groups get no response. Their callers then make the call themselves, and
+//! so the client learns their group.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -38,15 +38,15 @@ use crate::host::arrivals;
 use crate::limits::ANSWER_BYTES_MAX;
 use crate::transaction::locks::Running;
 
-/// How long a request waits for a call that is under way. Calls to a near server are faster.
+/// How long a request waits for a call that is in flight. Calls to a near server are faster.
 const PATIENCE: Duration = Duration::from_millis(5);
-/// Maximum number of requests in one call. Each waits for the answers to all others.
+/// Maximum number of requests in one call. Each waits for the responses to all others.
 const REQUESTS_MAX: usize = 256;
 /// Larger requests are sent alone. So a call stays below 4 MiB, which gRPC servers accept by default.
 const REQUEST_BYTES_MAX: usize = 15 << 10;
 const _: () = assert!(REQUESTS_MAX * (REQUEST_BYTES_MAX + 4) <= ANSWER_BYTES_MAX);
 
-/// The result of a shared call: an answer for each request, in their order. Callers without an answer make the
+/// The result of a shared call: a response for each request, in their order. Callers without a response make the
 /// call themselves.
 type Exchanged<A> = Act<Result<Vec<Option<Result<A>>>, Status>>;
 
@@ -69,7 +69,7 @@ impl Default for SharedCalls {
 }
 
 impl SharedCalls {
-    /// Inserts a record. The answer lacks the document if it is the one in the request.
+    /// Inserts a record. The response lacks the document if it is the one in the request.
     pub async fn insert(
         &self,
         transport: &Arc<Transport>,
@@ -197,7 +197,7 @@ impl<Q: Message + Clone + 'static, A: Send + 'static> SharedByGroup<Q, A> {
         SharedByGroup { ungrouped: Shared::by(exchange), groups: Mutex::default() }
     }
 
-    /// [`Shared::ask`] with the queue of `group`.
+    /// [`RequestBatcher::submit`] with the queue of `group`.
     async fn ask(
         &self,
         transport: &Arc<Transport>,
@@ -232,7 +232,7 @@ struct Shared<Q, A> {
     is_unknown: AtomicBool,
 }
 
-/// The waiting requests and their senders, guarded by `Shared::queue`.
+/// The waiting requests and their senders, guarded by `RequestBatcher::queue`.
 #[derive(Debug)]
 struct Queue<Q, A> {
     /// The requests that were not sent yet, oldest first. Each has the channel for its response.
@@ -245,7 +245,7 @@ struct Queue<Q, A> {
     is_sending: bool,
 }
 
-/// Answers a caller. Without an answer, the caller makes the call itself.
+/// Passes the response to a caller. If it is dropped instead, the caller makes the call itself.
 type Reply<A> = oneshot::Sender<Result<A>>;
 
 impl<Q: Message + Clone + 'static, A: Send + 'static> Shared<Q, A> {
@@ -254,7 +254,7 @@ impl<Q: Message + Clone + 'static, A: Send + 'static> Shared<Q, A> {
         Arc::new(Shared { queue: Mutex::new(queue), exchange, is_unknown: AtomicBool::new(false) })
     }
 
-    /// Sends `request` in a shared call and waits for the answer. Returns `None` if the caller has to make the
+    /// Sends `request` in a shared call and waits for the response. Returns `None` if the caller has to make the
     /// call itself.
     async fn ask(
         self: &Arc<Self>,

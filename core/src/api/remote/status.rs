@@ -94,7 +94,7 @@ pub fn error_of(status: &Status) -> Error {
     let Some((code, info)) = info.and_then(|info| Some((Code::parse(&info.reason)?, info))) else {
         let words = words(status);
         return match words.contains(MALFORMED) {
-            // A repeated call would get the same answer.
+            // A repeated call would get the same response.
             true => Error::new(Code::Internal, format!("the response was malformed: {words}")),
             false if words.contains(CUT_OFF) => Error::new(
                 own_code(status.code()),
@@ -118,12 +118,12 @@ pub fn error_of(status: &Status) -> Error {
     Error::new(code, detail).with_reason(reason).with_bulk_stop(stop).with_errors(errors)
 }
 
-/// Encodes an error as a `google.rpc.Status`, for answers with several results.
+/// Encodes an error as a `google.rpc.Status`, for responses with several results.
 pub fn encode_error(error: &Error) -> Bytes {
     Bytes::copy_from_slice(status_of(error).details())
 }
 
-/// Decodes an error of an answer with several results.
+/// Decodes an error of a response with several results.
 pub fn decode_error(details: Bytes) -> Error {
     match pb::Status::decode(details.clone()) {
         Ok(status) => error_of(&Status::with_details(status.code.into(), status.message, details)),
@@ -142,9 +142,9 @@ pub fn is_of_server(status: &Status) -> bool {
     details.error_info().is_some_and(|info| info.domain == DOMAIN)
 }
 
-/// The text of the HTTP/2 library for an answer that violates the protocol.
+/// The text of the HTTP/2 library for a response that violates the protocol.
 const MALFORMED: &str = "unspecific protocol error detected";
-/// The text of the HTTP library for an answer whose connection was lost.
+/// The text of the HTTP library for a response whose connection was lost.
 const CUT_OFF: &str = "error reading a body from connection";
 
 /// Returns the text of a status without a BlockDB code, with its causes.
@@ -164,7 +164,7 @@ fn words(status: &Status) -> String {
     words
 }
 
-/// The status of a request to `url` that failed without an answer. [`is_lasting`] tells whether waiting can help.
+/// The status of a request to `url` that failed without a response. [`is_lasting`] tells whether waiting can help.
 pub fn of_connection(url: &str, error: StdError) -> Status {
     let (code, text) = explain(url, &Status::from_error(error));
     Status::new(code, text)
@@ -187,7 +187,7 @@ pub fn is_unsent(status: &Status) -> bool {
     std::error::Error::source(status).is_some_and(|source| source.is::<Unsent>())
 }
 
-/// The status of a request to a server without an address that failed without an answer.
+/// The status of a request to a server without an address that failed without a response.
 pub fn of_dialled(error: &(dyn std::error::Error + 'static)) -> Status {
     let mut source = Some(error);
     while let Some(cause) = source {
@@ -203,7 +203,7 @@ pub fn of_dialled(error: &(dyn std::error::Error + 'static)) -> Status {
     Status::new(tonic::Code::Unavailable, detail)
 }
 
-/// Describes a request to `url` that failed without an answer: the address, the first cause, and what to do.
+/// Describes a request to `url` that failed without a response: the address, the first cause, and what to do.
 pub fn explain(url: &str, status: &Status) -> (tonic::Code, String) {
     let mut cause = status.message().to_owned();
     let mut source = std::error::Error::source(status);
@@ -224,12 +224,12 @@ pub fn explain(url: &str, status: &Status) -> (tonic::Code, String) {
 /// The gRPC code of errors that stay until someone changes the address, the certificates or the server.
 const LASTING: tonic::Code = tonic::Code::FailedPrecondition;
 
-/// Whether a status without a BlockDB code will not change while the client waits.
+/// Whether a status without a BlockDB code is permanent, so that waiting does not help.
 pub fn is_lasting(status: &Status) -> bool {
     status.code() == LASTING && !is_of_server(status)
 }
 
-/// Advice for lasting errors, whose texts name only the symptom.
+/// Advice for permanent errors, whose texts name only the symptom.
 fn advice(url: &str, cause: &str) -> Option<String> {
     let address = url.split_once("://").map_or(url, |(_, address)| address);
     let has = |symptom: &str| cause.contains(symptom);

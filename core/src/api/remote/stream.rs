@@ -1,4 +1,4 @@
-//! Iterators over streamed answers. The next message is read when the previous one is used up. The
+//! Iterators over streamed responses. The next message is read when the previous one is used up. The
 //! flow-control window limits how much the server sends ahead.
 
 pub(super) mod resuming;
@@ -30,10 +30,11 @@ pub struct RecordStream {
     /// `None` after the last message.
     stream: Option<Streaming<v1::Records>>,
     ready: std::vec::IntoIter<v1::Record>,
-    /// What a query has left out, from the last message.
+    /// The warnings about skipped values that have arrived with the first records.
     left_out: Vec<v1::LeftOut>,
+    /// Receives the warnings, if the caller collects them.
     tally: Option<Tally>,
-    /// The records until the limit of a query with a tally.
+    /// The number of records up to the limit of the query. Only set if the caller collects warnings.
     left: Option<u64>,
     /// The error that follows the records that are ready.
     failed: Option<Error>,
@@ -45,7 +46,8 @@ pub struct RecordStream {
 
 impl RecordStream {
     /// Makes a call and waits for the first records, or for all if their `limit` is small. The other arguments are those of
-    /// [`Transport::call`]. The server may search for long, or wait for locks, so only the beginning of the answer has a time limit.
+    /// [`ClientTransport::call`]. The server may search for long, or wait for locks, so only the beginning of the
+    /// response has a time limit.
     pub fn begin<F>(
         transport: &Arc<Transport>,
         repeat: Repeat,
@@ -115,7 +117,7 @@ impl RecordStream {
         self.snapshot.clone().map(|place| wire::read_place(Some(place))).transpose()
     }
 
-    /// Passes what a query with this `limit` has left out to `tally`.
+    /// Passes the warnings of a query with this `limit` to `warnings`.
     pub fn tallying(mut self, tally: Option<Tally>, limit: Option<u64>) -> Self {
         wire::read_left_out(std::mem::take(&mut self.left_out), tally.as_ref());
         RecordStream { left: limit.filter(|_| tally.is_some()), tally, ..self }
@@ -145,7 +147,8 @@ impl Iterator for RecordStream {
         loop {
             if let Some(record) = self.ready.next() {
                 self.left = self.left.map(|left| left.saturating_sub(1));
-                // A caller that has set a limit does not ask for the end.
+                // A caller that has set a limit may stop at the last record, so fetch the warnings before returning
+                // it.
                 let end = if self.left == Some(0) { self.fetch() } else { Ok(None) };
                 return Some(end.and_then(|_| wire::read_record(record)));
             }

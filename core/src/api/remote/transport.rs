@@ -1,5 +1,5 @@
 //! Calls to a server, or to several nodes of one cluster. They have a small runtime of their own, so that callers need
-//! none. `waiting.rs` describes how a caller waits.
+//! none. `completion.rs` describes how a caller waits.
 
 pub mod call_stream;
 mod calls;
@@ -72,7 +72,7 @@ macro_rules! ask {
 pub(super) use ask;
 
 /// `read!(transport, name, method, request)` makes a gRPC call that only reads the collection `name`, outside of
-/// transactions. Any node of a cluster may answer it if the client has set how new the data must be.
+/// transactions. Any node of a cluster may serve it if the client has set how new the data must be.
 macro_rules! read {
     ($transport:expr, $name:expr, $method:ident, $request:expr) => {{
         use $crate::api::remote::transport::{Repeat, calling};
@@ -101,7 +101,7 @@ pub enum Repeat {
     /// The call may be repeated as long as no connection could be opened to send it. After that it is like `Never`. Clients of
     /// a shared folder need this while another process takes it over.
     UntilSent,
-    /// Like `UntilSent`, but the answer may take any time. Pings notice a server that does not respond.
+    /// Like `UntilSent`, but the response may take any time. Pings notice a server that does not respond.
     UntilSentWithoutLimit,
     /// The server may have executed the call, and a repetition would have another effect.
     Never,
@@ -118,11 +118,11 @@ pub struct Transport {
     pub(super) identity: Arc<Identity>,
     /// One gRPC client for each address, in the order of `connections`.
     clients: Vec<Client>,
-    /// The clients for reads that any node may answer. Empty if the leader answers all reads.
+    /// The clients for reads that any node may serve. Empty if the leader answers all reads.
     readers: Vec<Client>,
     /// Chooses the node for each read that any node may serve.
     spread: Spread,
-    /// Index of the address that calls go to: the last one that worked, or that of the leader if an answer
+    /// Index of the address that calls go to: the last one that worked, or that of the leader if a response
     /// named it.
     current: AtomicUsize,
     /// Calls on a collection go to the leader of its group instead, if it is known.
@@ -131,9 +131,9 @@ pub struct Transport {
     timeout: Duration,
     /// True once the transport is closed.
     closed: watch::Sender<bool>,
-    /// A server without an address.
+    /// The owner of a shared folder, if this is its local client.
     server: Option<Arc<dyn Dial>>,
-    /// Each call names those that were given up.
+    /// Tracks the writes in flight. Each call sends the numbers of the cancelled ones to the server.
     pub(super) writes: Arc<Writes>,
 }
 
@@ -198,8 +198,8 @@ impl Transport {
         })
     }
 
-    /// Fails if an address has another database than the one that has answered first. An address that does not answer
-    /// soon is not waited for, because its first call is checked too.
+    /// Fails if an address has another database than the one that has responded first. An address that does not
+    /// respond soon is not waited for, because its first call is checked too.
     pub fn compare_databases(&self) -> Result<()> {
         if !self.identity.is_compared() {
             return Ok(());
@@ -245,7 +245,7 @@ impl Transport {
         self.closed.subscribe()
     }
 
-    /// Returns `closed` once [`Transport::close`] was called.
+    /// Returns `closed` once [`ClientTransport::close`] was called.
     pub fn check_open(&self) -> Result<()> {
         match *self.closed.borrow() {
             true => Err(Error::new(Code::Closed, "the connection was closed")),
@@ -262,8 +262,8 @@ impl Transport {
         boxed(future, |future| self.finish(future))
     }
 
-    /// [`Transport::wait`] for a boxed future. It is compiled once. Compiled for each gRPC method, it would add a
-    /// megabyte to every app.
+    /// [`ClientTransport::block_on`] for a boxed future. It is compiled once. Compiled for each gRPC method, it would
+    /// add a megabyte to every app.
     pub(super) fn finish(&self, future: Act<()>) {
         let _need = self.driver.need();
         if Handle::try_current().is_err() {
@@ -294,7 +294,7 @@ impl Transport {
         self.routes.destination(collection, self.is_spread())
     }
 
-    /// The group of `collection`, if the cluster has several groups and an answer has named it.
+    /// The group of `collection`, if the cluster has several groups and a response has named it.
     pub fn group_of(&self, collection: &str) -> Option<u32> {
         self.routes.group(collection)
     }
@@ -309,8 +309,7 @@ impl Transport {
         self.current.load(Ordering::Relaxed)
     }
 
-    /// Sends further calls to the address after index `at`, unless another call has already changed the
-    /// address.
+    /// Sends further calls to the address after the index `node`, unless another call has already changed the address.
     pub fn move_on(&self, at: usize) {
         let next = (at + 1) % self.clients.len();
         let _ = self.current.compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);
@@ -352,7 +351,7 @@ impl Transport {
         self.spawn(Box::pin(future));
     }
 
-    /// The error for a call without an answer at its deadline.
+    /// The error for a call without a response at its deadline.
     pub fn too_late(&self) -> Error {
         let detail = format!(
             "no response within {} ms; the server may have executed the call",
@@ -382,7 +381,7 @@ pub fn is_passing(error: &Error) -> bool {
     codes.contains(&error.code())
 }
 
-/// The error for an answer that ended too early.
+/// The error for a response that ended too early.
 pub fn broken(what: &str) -> Error {
     Error::new(Code::Unavailable, format!("the connection ended before {what} was complete"))
 }

@@ -95,7 +95,7 @@ impl<T: Send + 'static> Underway<T> {
 
 /// Wakes the call at the end of its operation, also after a panic.
 struct Given<T> {
-    /// Shared with `Underway`. If the operation has stored nothing, `drop` stores an error.
+    /// Shared with `InFlightOperation`. If the operation has stored nothing, `drop` stores an error.
     result: Arc<Mutex<Option<Result<T>>>>,
     /// The call that waits for the result, unless it was dropped.
     call: Weak<Resumable>,

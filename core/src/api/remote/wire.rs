@@ -150,7 +150,7 @@ pub fn request(id: &RequestId) -> v1::RequestId {
     v1::RequestId { lane: Bytes::copy_from_slice(&id.lane), number: id.number }
 }
 
-/// Reads a request id, whose answer is stored for `keep_seconds`.
+/// Reads a request id, whose response is stored for `keep_seconds`.
 pub fn read_request(id: Option<v1::RequestId>, keep_seconds: u32) -> Result<Option<RequestId>> {
     let Some(id) = id else { return Ok(None) };
     let lane = <[u8; 16]>::try_from(&id.lane[..])
@@ -200,7 +200,7 @@ pub fn query(name: &str, query: &FindQuery, transaction: Option<&str>) -> Result
     })
 }
 
-/// Takes the entries of a tally, for a response.
+/// Takes the warnings of a query, for a response.
 pub fn left_out(tally: &Tally) -> Vec<v1::LeftOut> {
     let write = |Warning { code, field, count, is_exact, message, since, until }| v1::LeftOut {
         code,
@@ -214,7 +214,7 @@ pub fn left_out(tally: &Tally) -> Vec<v1::LeftOut> {
     tally.take().into_iter().map(write).collect()
 }
 
-/// Adds the entries of a response to the caller's tally.
+/// Adds the warnings of a response to those that the caller collects.
 pub(super) fn read_left_out(entries: Vec<v1::LeftOut>, tally: Option<&Tally>) {
     let read = |v1::LeftOut { code, field, count, is_exact, message, since, until }| Warning {
         code,

@@ -18,11 +18,11 @@ pub struct AgainstReport {
 }
 
 impl AgainstReport {
-    /// The report about the verified checkpoint `given`, if it belongs to the history of the newest one, `own`. The caller
-    /// must still compare their roots.
+    /// The report about the verified checkpoint `external`, if it belongs to the history of the newest one, `current`.
+    /// The caller must still compare their roots.
     ///
-    /// Errors: `invalid_argument` for another collection; `integrity_violation` if `given` belongs to a later log of the
-    /// collection; `unverified` if `keys` accept that the two logs are different histories.
+    /// Errors: `invalid_argument` for another collection; `integrity_violation` if `external` belongs to a later log
+    /// of the collection; `unverified` if `keys` accept that the two logs are different histories.
     pub(in crate::api) fn new(
         given: &Checkpoint,
         own: &Checkpoint,

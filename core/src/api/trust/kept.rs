@@ -1,4 +1,4 @@
-//! Holds the checkpoints in the file of verifier keys like stored ones.
+//! Pinned checkpoints, which are those in the file of verifier keys. They are trusted like those in the state file.
 
 use std::sync::Arc;
 
@@ -7,8 +7,8 @@ use crate::error::Result;
 use crate::proof::{Hash, Progress, VerifiedCheckpoint};
 
 impl Trust {
-    /// Holds the largest checkpoint of each log. The others wait until a checkpoint of their log is shown, because only then can a
-    /// consistency proof be requested.
+    /// Holds the largest pinned checkpoint of each log. The others stay pending until a checkpoint of their log is
+    /// received, because only then can a consistency proof be requested.
     pub(super) fn hold_kept(&self) -> Result<()> {
         let mut memory = self.memory.write();
         let mut waiting = Vec::new();
@@ -33,7 +33,8 @@ impl Trust {
         Ok(())
     }
 
-    /// Compares `note` with the waiting checkpoints of its log, which wait no more once the held one is known to contain them.
+    /// Compares `note` with the pending checkpoints of its log. Removes those that the held checkpoint is then known
+    /// to contain.
     pub(super) fn compare_waiting(
         &self,
         origin: &str,

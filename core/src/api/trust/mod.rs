@@ -91,12 +91,18 @@ const NO_KEY: &str = "no verifier key is configured, so nothing can be proven: s
 /// ```
 #[derive(blockdb_derive::ThreadSafe)]
 pub struct Trust {
+    /// The configured verifier keys. They never change.
     keys: VerifierKeys,
+    /// The verified checkpoints of each log, by origin. After `new`, a held checkpoint is replaced only while
+    /// `file_contents` is locked too.
     memory: RwLock<HashMap<String, Remembered>>,
-    /// Checkpoints that are not yet known to be in the held ones (`kept.rs`).
+    /// Pinned checkpoints that are not yet known to be in the held ones (`pinned.rs`).
     waiting: RwLock<Vec<Arc<VerifiedCheckpoint>>>,
+    /// The generations of the logs that were seen under each name. It has its own lock.
     names: Names,
+    /// The warnings of verified reads, until the caller takes them.
     warnings: Mutex<warnings::Warnings>,
+    /// The state file. Without one, the checkpoints are only in memory.
     file: Option<StateFile>,
     /// The lock for replacing the file. It guards the contents of the file as this handle last read or wrote
     /// them.
@@ -109,7 +115,7 @@ pub struct Observed {
     /// The verified checkpoint.
     pub checkpoint: Arc<VerifiedCheckpoint>,
     /// Its relation to the largest checkpoint held; `None` if it is the first one of its history.
-    /// [`Progress::Behind`] means an older state of the same log: the server lags behind, or the answer is an
+    /// [`Progress::Behind`] means an older state of the same log: the server lags behind, or the response is an
     /// old one.
     pub progress: Option<Progress>,
 }
@@ -117,6 +123,7 @@ pub struct Observed {
 /// The state that is kept for one log.
 #[derive(Clone)]
 struct Remembered {
+    /// The largest verified checkpoint.
     held: Arc<VerifiedCheckpoint>,
     /// The note that was verified last, apart from the held one, and its relation to the held one. The
     /// relation remains valid, because the held checkpoint is replaced only by one that contains it.
@@ -325,8 +332,8 @@ impl Trust {
         Some(Step::Done(Observed { checkpoint, progress: Some(progress) }))
     }
 
-    /// Stores and then holds the new checkpoint, or a larger one that another handle has stored meanwhile.
-    /// The caller holds the lock `turn`.
+    /// Stores and then holds the new checkpoint, or a larger one that another handle has stored meanwhile. The caller
+    /// holds the lock `file_contents`.
     fn advance(
         &self,
         shown: &Arc<VerifiedCheckpoint>,
@@ -335,6 +342,7 @@ impl Trust {
     ) -> Result<Step> {
         let origin = &shown.checkpoint().origin;
         let held = self.held(origin);
+        // Read the file under its lock, because another handle may have stored a checkpoint.
         let locked = match &self.file {
             Some(file) => Some((file, file.lock()?)),
             None => None,
@@ -352,6 +360,7 @@ impl Trust {
                 });
             }
         }
+        // New leaves must also agree with the other logs of the same name.
         let progress = newest.as_ref().and_then(|newest| standing(newest, compared));
         let mut related = None;
         if progress.is_none_or(|progress| progress == Progress::Ahead) {
@@ -363,6 +372,7 @@ impl Trust {
                 }
             }
         }
+        // Choose the checkpoint to hold, and make it durable before it is visible in memory.
         let (next, recent) = match (newest, progress) {
             (Some(newest), Some(progress)) if !replaces(shown, &newest, progress) => {
                 (newest, recognizable(shown, progress))

@@ -10,7 +10,7 @@ use crate::proof::LogName;
 #[derive(Default)]
 pub(super) struct Names(RwLock<HashMap<String, Logs>>);
 
-/// The logs of one name, guarded by the lock of `Names`.
+/// The logs of one name, guarded by the lock of `SeenLogs`.
 #[derive(Default)]
 struct Logs {
     /// The numbers of all logs that were seen under this name. A later log has a higher number.

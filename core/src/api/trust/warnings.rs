@@ -1,11 +1,12 @@
-//! Collects the warnings of verified reads, whose results have no room for an assessment.
+//! Collects the warnings of verified reads, whose results have no field for an assessment.
 
 use std::collections::BTreeSet;
 
 use super::Trust;
 use crate::proof::{Assessment, VerifierKeys};
 
-/// A server chooses parts of the sentences, so it could otherwise fill the memory.
+/// The maximum number of stored warnings. A server chooses parts of their texts, so it could otherwise fill the
+/// memory.
 const REMEMBERED_MAX: usize = 256;
 
 const UNREQUIRED: &str = "the witnesses in the verifier keys are not required, so a verified read can return a second history; \
@@ -15,9 +16,9 @@ const UNREQUIRED: &str = "the witnesses in the verifier keys are not required, s
 /// The mutex `Trust::warnings` guards them.
 #[derive(Default)]
 pub(super) struct Warnings {
-    /// Those that were taken. They are not repeated.
+    /// The warnings that were returned already. They are not repeated.
     taken: BTreeSet<String>,
-    /// The warnings since the last `take_warnings`, at most `REMEMBERED_MAX`.
+    /// The warnings since the last `take_warnings`, at most `WARNINGS_MAX`.
     waiting: BTreeSet<String>,
 }
 

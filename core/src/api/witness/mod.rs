@@ -20,10 +20,10 @@ use crate::proof::{
 /// Requests for one checkpoint. The second one usually succeeds, because the witness has sent the size that it knows. More
 /// are needed only if others send checkpoints of the same log meanwhile.
 const REQUESTS_MAX: u32 = 4;
-/// Characters of a witness's answer that an error repeats.
+/// Characters of a witness's response that an error repeats.
 const SHOWN_CHARS_MAX: usize = 1000;
 
-/// The answer of a witness to an HTTP request.
+/// The response of a witness to an HTTP request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WitnessReply {
     /// The HTTP status.
@@ -32,7 +32,7 @@ pub struct WitnessReply {
     pub body: String,
 }
 
-/// Sends the body of a request, and returns the answer.
+/// Sends the body of a request, and returns the response.
 type Transport = dyn Fn(&str) -> Result<WitnessReply> + Send + Sync;
 
 /// A witness, and how to reach it.
@@ -125,7 +125,7 @@ impl Serialize for Cosigned {
 
 impl Witness {
     /// A witness with the verifier key `key`. `send` sends a body to `<URL of the witness>/add-checkpoint` with the HTTP
-    /// method POST, and returns the answer. It should have a timeout.
+    /// method POST, and returns the response. It should have a timeout.
     pub fn new(
         key: VerifierKey,
         send: impl Fn(&str) -> Result<WitnessReply> + Send + Sync + 'static,
@@ -191,7 +191,8 @@ pub fn store(
     collection.perform(&operation).map(|added| added.witnesses)
 }
 
-/// Requests to one witness about one checkpoint: send [`Exchange::request`], and pass the answer to [`Exchange::take`].
+/// Requests to one witness about one checkpoint: send [`Exchange::request`], and pass the response to
+/// [`Exchange::take`].
 #[derive(Clone, Debug)]
 pub struct Exchange {
     collection: Collection,
@@ -246,10 +247,10 @@ impl Exchange {
         Ok(AddCheckpoint { old_size, path, note }.to_string())
     }
 
-    /// Reads the answer. Returns the cosignature, or `None` if another request is needed.
+    /// Reads the response. Returns the cosignature, or `None` if another request is needed.
     ///
-    /// Errors: `unavailable` if the witness cannot answer now; `permission_denied` if it does not know the log or its key;
-    /// `conflict` if it has cosigned a newer checkpoint of this log meanwhile; `integrity_violation` if the log
+    /// Errors: `unavailable` if the witness cannot respond now; `permission_denied` if it does not know the log or its
+    /// key; `conflict` if it has cosigned a newer checkpoint of this log meanwhile; `integrity_violation` if the log
     /// does not continue the checkpoint that the witness has cosigned before, or if its signature is invalid.
     pub fn take(&mut self, reply: &WitnessReply) -> Result<Option<NoteSignature>> {
         let name = self.witness.name();
@@ -273,7 +274,7 @@ impl Exchange {
             200 => cosignature_in(&reply.body, &self.text, &self.witness).map(Some),
             409 => {
                 let size = size_in(&reply.body);
-                // Before version 1.0 of tlog-witness, this was the answer if two roots of one size differ.
+                // Before version 1.0 of tlog-witness, this was the response if two roots of one size differ.
                 let is_other_size = matches!(size, Ok(size) if size != self.old_size);
                 if self.old_size == self.checkpoint.size && !is_other_size {
                     return Err(other_history());

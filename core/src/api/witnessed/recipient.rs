@@ -156,7 +156,7 @@ impl Recipient<'_> {
         Ok(proof)
     }
 
-    /// The checkpoint that is `named`, or else that of the recipient.
+    /// Returns the `explicit` checkpoint, or else that of the recipient.
     fn since(&self, collection: &Collection, named: &Option<String>) -> Result<Option<String>> {
         match self.keys.filter(|_| named.is_none()) {
             Some(keys) => Ok(keys.checkpoint_for(&collection.origin()?).map(|it| it.note.clone())),

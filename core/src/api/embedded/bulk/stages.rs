@@ -29,7 +29,7 @@ pub(super) struct Stages {
 }
 
 impl Stages {
-    /// Takes batches from `prepared` and sends their results to `answer`, both in the order of the call.
+    /// Takes batches from `prepared` and sends their results to `outcome_sender`, both in the order of the call.
     pub fn new(
         shard: &Shard,
         prepared: mpsc::Receiver<PreparedBatch>,
@@ -51,6 +51,7 @@ impl Stages {
         let clock = &*database.shard.env.host.clock;
         let operations = &view.collection.operations;
         loop {
+            // Lock and check the next group of batches.
             let mut checking = self.checking.lock();
             let Some(mut arrivals) = checking.take() else { return };
             let next = arrivals.next(|| operations.begin(Counted::Insert, clock));
@@ -69,6 +70,7 @@ impl Stages {
                 }
                 Err(error) => Err(error),
             };
+            // Enter the commit stage before leaving the check stage, so that the order is kept.
             let mut committing = self.committing.lock();
             *checking = Some(arrivals);
             drop(checking);

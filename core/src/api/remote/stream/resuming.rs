@@ -1,8 +1,9 @@
 //! Reads of many records that continue after the server has ended their stream.
 //!
-//! A server gives up a client that reads nothing for `limits.idle_ms`, so that it does not keep a thread and a snapshot for
-//! ever. A program that works on each record for long looks the same to it, because thousands of records wait in buffers. So
-//! the client asks for the rest of the same snapshot. It does so after a restart of the server too.
+//! A server disconnects a client that reads nothing for `limits.idle_ms`, so that it does not keep a thread and a
+//! snapshot for ever. A program that works on each record for long looks the same to it, because thousands of records
+//! wait in buffers. So the client requests the rest of the same snapshot. It does so after a restart of the server
+//! too.
 
 use std::collections::HashMap;
 use std::ops::Bound;

@@ -16,8 +16,8 @@ use crate::api::remote::status::{error_of, is_unsent};
 use crate::error::{Error, Reason, Result};
 
 impl Transport {
-    /// Makes a call that has to end at `deadline`, and waits for its answer as [`Transport::complete`] does. The other
-    /// arguments are those of [`Transport::call`].
+    /// Makes a call that has to end at `deadline`, and waits for its response as [`ClientTransport::run_operation`]
+    /// does. The other arguments are those of [`ClientTransport::call`].
     pub fn ask<T, F>(
         self: &Arc<Self>,
         deadline: Instant,
@@ -32,8 +32,8 @@ impl Transport {
         self.complete(|transport| async move { transport.call(deadline, repeat, &to, ask).await })
     }
 
-    /// Makes a call that has to end at `deadline`. After a temporary error, the call is repeated at the next address until
-    /// then, if `repeat` allows it.
+    /// Makes a call that has to end at `deadline`. After a temporary error, the call is repeated at the next address
+    /// until then, if `retry` allows it.
     pub async fn call<T, F>(
         &self,
         deadline: Instant,
@@ -59,7 +59,7 @@ impl Transport {
         Ok(answer.lock().take().expect("it has succeeded"))
     }
 
-    /// [`Transport::call`] without type parameters, so that it is compiled once. `ask` stores its answer itself, and
+    /// [`Self::call`] without type parameters, so that it is compiled once. `send` stores its response itself, and
     /// returns the headers.
     async fn attempt(
         &self,
@@ -75,7 +75,8 @@ impl Transport {
             let (at, client) = self.next(to, Instant::now());
             let asked = ask(client.clone());
             let answered = match self.is_local() || repeat == Repeat::UntilSentWithoutLimit {
-                // Its call may take as long as with an embedded database. Pings notice a process that does not respond.
+                // A local call may take as long as with an embedded database. Pings notice a process that does not
+                // respond.
                 true => Ok(asked.await),
                 false => timeout_at(deadline, asked).await,
             };
@@ -105,6 +106,7 @@ impl Transport {
                     });
                 }
             };
+            // The error is temporary. Back off and try another node, if the policy allows it.
             self.avoid(at, to, Instant::now());
             match repeat {
                 Repeat::Safe => {}
@@ -142,7 +144,7 @@ impl Transport {
         Ok(answer.into_inner())
     }
 
-    /// Stores the log position, the group and the leaders from the headers of an answer.
+    /// Stores the log position, the group and the leaders from the headers of a response.
     fn note(&self, to: &Destination, headers: &MetadataMap) {
         self.spread.note_seen(headers);
         if let Some(leader) = self.spread.node_in(headers, LEADER) {
@@ -167,7 +169,7 @@ impl Transport {
         }
     }
 
-    /// Sends the next calls to another address, after a temporary error of the one with the index `at`.
+    /// Sends the next calls to another address, after a temporary error of the one with the index `node`.
     fn avoid(&self, at: usize, to: &Destination, now: Instant) {
         if to.is_spread {
             return self.spread.avoid(at, now);

@@ -1,12 +1,12 @@
-//! Decides which thread runs the runtime of a client, and so reads and writes its sockets. Usually this is the client's own
-//! thread. While calls follow one another, their callers do it themselves, because waking that thread and being woken by it
-//! would take longer than a call to a near server.
+//! Decides which thread runs the runtime of a client, and so reads and writes its sockets. Usually this is the
+//! client's I/O thread. While calls follow one another, their callers do it themselves, because waking that thread and
+//! being woken by it would take longer than a call to a near server.
 //!
-//! The own thread then rests. It continues when an operation [needs](Driver::need) it, or soon after the last call. So an idle
-//! client still answers pings, and notices that a server closes a connection.
+//! The I/O thread is then parked. It continues when an operation [needs](RuntimeDriver::keep_running) it, or soon
+//! after the last call. So an idle client still responds to pings, and notices that a server closes a connection.
 //!
-//! An event loop must not wait for the response. It only [sends](Driver::send) its request, and wakes the own thread while the
-//! server works.
+//! An event loop must not wait for the response. It only [sends](RuntimeDriver::send) its request, and wakes the I/O
+//! thread while the server works.
 
 use std::mem::{replace, take};
 use std::sync::Arc;
@@ -30,7 +30,7 @@ use crate::transaction::locks::Running;
 const NAME: &str = "blockdb-client";
 /// A caller runs the runtime after this many calls in a row have begun alone. Among concurrent calls, one often does.
 const LONE_CALLS_MIN: u64 = 3;
-/// The own thread continues if no call has begun for this time.
+/// The I/O thread continues if no call has begun for this time.
 const REST: Duration = Duration::from_millis(20);
 
 /// The runtime of a client, and its own thread. Dropping this ends both.
@@ -41,27 +41,26 @@ pub struct Driver(Arc<Drivers>);
 struct Drivers {
     /// `drop` takes it and shuts it down without waiting, because waiting panics on a thread that runs async code.
     runtime: Option<Runtime>,
-    /// Shared between the callers and the client's thread, which waits on `returns` with this
-    /// mutex.
+    /// Shared between the callers and the I/O thread, which waits on `unparked` with this mutex.
     state: Mutex<DriverState>,
-    /// Asks the own thread to leave the runtime.
+    /// Asks the I/O thread to leave the runtime.
     leaves: Notify,
-    /// Ends its rest.
+    /// Wakes the parked I/O thread.
     returns: Condvar,
 }
 
-/// Decides which thread runs the runtime. The mutex `Drivers::state` guards it.
+/// Decides which thread runs the runtime. The mutex `DriverInner::state` guards it.
 #[derive(Debug, Default)]
 struct DriverState {
-    /// The number of [`Need`]s.
+    /// The number of [`RuntimeGuard`]s.
     operations: usize,
     /// Calls in a row that have begun without another operation.
     lone_calls: u64,
     /// Whether the client's thread was asked to leave the runtime to the callers.
     is_resting: bool,
-    /// Whether a caller has taken the runtime since the own thread last looked.
+    /// Whether a caller has taken the runtime since the I/O thread last looked.
     was_taken: bool,
-    /// Set when the `Driver` is dropped, so that the client's thread exits.
+    /// Set when the `RuntimeDriver` is dropped, so that the client's thread exits.
     has_ended: bool,
 }
 
@@ -91,7 +90,7 @@ impl Driver {
         started.map(|_| Driver(drivers)).map_err(|cause| not_started(NAME, &cause))
     }
 
-    /// The runtime. Its timers and tasks may stand still for a moment unless a [`Need`] exists.
+    /// The runtime. Its timers and tasks may stand still for a moment unless a [`RuntimeGuard`] exists.
     pub fn handle(&self) -> &Handle {
         self.0.runtime().handle()
     }
@@ -122,8 +121,8 @@ impl Driver {
         self.run_here(state, async { timeout(time, call).await.is_ok() })
     }
 
-    /// Begins a call without waiting for its response. If it is alone and the own thread rests, this thread writes the
-    /// request. Returns `None` if the call has ended.
+    /// Begins a call without waiting for its response. If it is the only call and the I/O thread is parked, this
+    /// thread writes the request. Returns `None` if the call has ended.
     pub fn send(&self, call: Act<()>) -> Option<Started> {
         let mut state = self.0.state.lock();
         if !state.begin_call() || !state.is_resting {
@@ -139,14 +138,14 @@ impl Driver {
         task.map(|task| Started { task, _need: self.need() })
     }
 
-    /// Lets the own thread run a call. Returns `None` if the call has ended.
+    /// Lets the I/O thread run a call. Returns `None` if the call has ended.
     pub fn hand_over(&self, call: Act<()>) -> Option<Started> {
         let _need = self.need();
         let _context = self.handle().enter();
         spawn_after_step(self.handle(), call).map(|task| Started { task, _need })
     }
 
-    /// Lets the own thread rest after a lone call, so that [`Driver::send`] finds the runtime free.
+    /// Parks the I/O thread after a sequential call, so that [`Self::send`] finds the runtime free.
     pub fn rest(&self) {
         let mut state = self.0.state.lock();
         if state.operations == 0 && state.lone_calls >= LONE_CALLS_MIN {
@@ -194,7 +193,7 @@ impl Drivers {
         self.runtime.as_ref().expect("only drop takes the runtime")
     }
 
-    /// Asks the own thread to leave the runtime, or prolongs its rest.
+    /// Asks the I/O thread to leave the runtime, or keeps it parked for longer.
     fn send_to_rest(&self, state: &mut DriverState) {
         state.was_taken = true;
         if !replace(&mut state.is_resting, true) {
@@ -202,7 +201,7 @@ impl Drivers {
         }
     }
 
-    /// The work of the own thread. While a caller runs the runtime, `block_on` waits to take it over.
+    /// The main loop of the I/O thread. While a caller runs the runtime, `block_on` waits to take it over.
     fn run(&self) {
         loop {
             self.runtime().block_on(self.leaves.notified());

@@ -1,5 +1,6 @@
-//! The bytes of one connection, for clients and servers. The HTTP/2 library flushes after a header and after each message.
-//! Here, all frames that are ready at the same time are sent in one write, because a write costs more than most calls.
+//! Coalesces the writes of one connection, for clients and servers. The HTTP/2 library flushes after a header and
+//! after each message. Here, all frames that are ready at the same time are sent in one write, because a write costs
+//! more than most calls.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -38,7 +39,7 @@ pub struct Gathered<S, O> {
     stream: S,
     observer: Arc<O>,
     held: Vec<u8>,
-    /// Bytes of `held` that were sent already.
+    /// Bytes of `buffered` that were sent already.
     sent: usize,
     /// Whether there was a flush since the last piece.
     waited: bool,

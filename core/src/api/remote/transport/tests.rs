@@ -43,7 +43,7 @@ fn run_task(driver: &Driver) -> (ThreadId, Vec<String>) {
 fn a_lone_caller_runs_the_tasks_itself_but_outside_of_its_transactions() {
     let driver = driven();
     Running::enter_remote("t-1");
-    // The own thread can still have the runtime.
+    // The I/O thread can still have the runtime.
     let mut runs = (0..10_000).map(|_| run_task(&driver));
     let (_, transactions) = runs.find(|(thread, _)| *thread == current().id()).unwrap();
     assert!(transactions.is_empty());
@@ -81,7 +81,7 @@ fn an_event_loop_sends_a_lone_call_itself_and_the_own_thread_ends_it() {
         driver.rest();
         sender
     };
-    // The own thread can still have the runtime.
+    // The I/O thread can still have the runtime.
     wait::until("the caller sends a call", || sender() == current().id());
 }
 

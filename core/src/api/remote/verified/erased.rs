@@ -16,7 +16,7 @@ use crate::proof::{LeafKind, Positions};
 const CHECKPOINTS_MAX: usize = 3;
 
 /// The erasures in a range of one log.
-/// A scan takes them out of `Remote::searched`, so it does not hold that lock while it searches.
+/// A scan takes them out of `Remote::erasure_cache`, so it does not hold that lock while it searches.
 #[derive(Debug)]
 pub struct Searched {
     /// The origin of the log. A scan of another log discards this result.
@@ -41,7 +41,7 @@ impl Searched {
 /// A search that has not found all erasures of a message yet.
 pub(super) struct Search {
     searched: Searched,
-    /// The size of the last checkpoint that was requested, and the number of these requests.
+    /// The size of the last checkpoint that was requested.
     size: u64,
     checkpoints: usize,
 }

@@ -44,7 +44,7 @@ struct Offer {
     slot: Arc<AsyncMutex<StreamSlot>>,
 }
 
-/// The place for the stream of one method.
+/// Holds the stream of one method.
 #[derive(Default)]
 struct StreamSlot {
     /// The headers of the last call, and of the stream.
