@@ -123,7 +123,8 @@ impl Record {
         let is_own = leaf.seq >= PROVISIONAL_SEQ;
         let mut record = Record::from_leaf(collection, leaf)?;
         if let Some(record) = record.as_mut().filter(|_| is_own) {
-            (record.seq, record.timestamp) = (0, Timestamp::from_micros(0));
+            record.seq = 0;
+            record.timestamp = Timestamp::from_micros(0);
         }
         Ok(record)
     }

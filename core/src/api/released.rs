@@ -108,7 +108,9 @@ fn matches(pattern: &str, text: &str) -> bool {
 
 /// Empties all quotations. Messages quote the keys and values of users, which could imitate a phrase.
 fn without_quoted(message: &str) -> String {
-    let (mut text, mut is_quoted, mut characters) = (String::new(), false, message.chars());
+    let mut text = String::new();
+    let mut is_quoted = false;
+    let mut characters = message.chars();
     while let Some(character) = characters.next() {
         match character {
             '"' => {

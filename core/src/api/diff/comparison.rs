@@ -18,8 +18,13 @@ struct Author {
     migrated: bool,
 }
 
-/// The names of a field, outermost first, with its earlier and its later value.
-type Difference<'a> = (Vec<String>, Option<&'a Value>, Option<&'a Value>);
+/// A field that differs between two documents.
+struct Difference<'a> {
+    /// The path of the field, outermost name first.
+    names: Vec<String>,
+    before: Option<&'a Value>,
+    after: Option<&'a Value>,
+}
 
 /// The comparison of the revisions of one key, which are added oldest first.
 pub(super) struct Comparison {
@@ -27,8 +32,10 @@ pub(super) struct Comparison {
     from: u64,
     /// Its document; empty if there is none.
     first: Object,
-    /// Number and document of the revision that was added last.
-    previous: (u64, Object),
+    /// The number of the revision that was added last.
+    previous_revision: u64,
+    /// The document of that revision.
+    previous_document: Object,
     /// The last change of each field.
     authors: BTreeMap<Vec<String>, Author>,
     erased: Vec<u64>,
@@ -42,28 +49,37 @@ impl Comparison {
         let erased = Vec::from_iter((from > 0 && record.is_none()).then_some(from));
         let first = record.map(|record| record.document.try_to_object()).transpose()?;
         let first = first.unwrap_or_default();
-        let previous = (from, first.clone());
-        Ok(Comparison { from, first, previous, authors: BTreeMap::new(), erased, is_followed })
+        Ok(Comparison {
+            from,
+            previous_revision: from,
+            previous_document: first.clone(),
+            first,
+            authors: BTreeMap::new(),
+            erased,
+            is_followed,
+        })
     }
 
     /// Adds the next revision that is not erased.
     pub fn add(&mut self, record: Record) -> Result<()> {
         let document = record.document.try_to_object()?;
         let Record { revision, timestamp, actor, .. } = record;
-        self.erased.extend(self.previous.0 + 1..revision);
-        for (names, ..) in differences(&self.previous.1, &document) {
-            let migrated = self.is_followed && is_migrated(&self.previous.1, &document, &names[0]);
+        self.erased.extend(self.previous_revision + 1..revision);
+        for Difference { names, .. } in differences(&self.previous_document, &document) {
+            let migrated =
+                self.is_followed && is_migrated(&self.previous_document, &document, &names[0]);
             let actor = actor.clone().filter(|_| !migrated);
             self.authors.insert(names, Author { revision, timestamp, actor, migrated });
         }
-        self.previous = (revision, document);
+        self.previous_revision = revision;
+        self.previous_document = document;
         Ok(())
     }
 
     /// Adds the last revision, and returns the difference. `soft_delete_field` marks soft-deleted records.
     pub fn finish(mut self, last: Record, ended: Option<&FieldPath>) -> Result<Change> {
         self.add(last.clone())?;
-        let document = &self.previous.1;
+        let document = &self.previous_document;
         let is_ended = |document: &Object| {
             ended.is_some_and(|field| !Reached::in_object(document, field).is_missing())
         };
@@ -73,7 +89,7 @@ impl Comparison {
             _ => ChangeKind::Changed,
         };
         let mut fields = Vec::new();
-        for (names, before, after) in differences(&self.first, document) {
+        for Difference { names, before, after } in differences(&self.first, document) {
             let Author { revision, timestamp, actor, migrated } = self.author_of(&names).clone();
             let field = FieldPath::from_names(&names).to_string();
             let (before, after) = (before.cloned(), after.cloned());
@@ -138,7 +154,7 @@ fn compare<'a>(
             (None, Some(Value::Object(after))) if !after.is_empty() => {
                 compare(names, [None, Some(after)], found);
             }
-            _ => found.push((names.clone(), before, after)),
+            _ => found.push(Difference { names: names.clone(), before, after }),
         }
         names.pop();
     }

@@ -227,8 +227,16 @@ struct Answer {
     /// The number of results that are still to be omitted.
     skip: u64,
     /// `None` if the caller wants no warnings, or after they were reported.
-    tally: Option<(Tally, View, Query)>,
+    tally: Option<PendingWarnings>,
     is_empty: bool,
+}
+
+/// The inputs from which the warnings of a query are computed at its end.
+struct PendingWarnings {
+    /// Receives the warnings.
+    sink: Tally,
+    view: View,
+    query: Query,
 }
 
 impl Answer {
@@ -237,7 +245,8 @@ impl Answer {
         let query = Ended::query_in(&view, &parsed.search)?;
         let found = view.find(&query)?;
 
-        let tally = asked.tally.clone().map(|tally| (tally, view, query.into_owned()));
+        let tally = asked.tally.clone();
+        let tally = tally.map(|sink| PendingWarnings { sink, view, query: query.into_owned() });
         Ok(Answer {
             found,
             name: target.name.to_owned(),
@@ -250,9 +259,9 @@ impl Answer {
 
     /// Reports the values that the query has skipped. Later calls do nothing.
     fn report(&mut self) -> Result<()> {
-        if let Some((tally, view, query)) = self.tally.take() {
+        if let Some(PendingWarnings { sink, view, query }) = self.tally.take() {
             let absent = Subject::of_result(&query.filter, self.is_empty);
-            tally.add(view.left_out(&query.filter, &query.sort, absent)?);
+            sink.add(view.left_out(&query.filter, &query.sort, absent)?);
         }
         Ok(())
     }

@@ -152,7 +152,8 @@ impl Engine for Guarded {
             };
             self.guard.check(operation, needs, Some(name))?;
             if let Some(document) = document {
-                (records, bytes) = (records + 1, bytes + document.len_bytes() as u64);
+                records += 1;
+                bytes += document.len_bytes() as u64;
             }
         }
         if records > 0 {
@@ -251,7 +252,8 @@ impl Engine for Guarded {
                 let checked = self.guard.check("insert_many", needs, Some(name));
                 end = checked.and_then(|()| self.room()).err();
             }
-            (records, bytes) = (records + 1, bytes + length);
+            records += 1;
+            bytes += length;
             end.is_none().then_some(Incoming::Item(item))
         });
         // A caller who may not read must not learn whether a stored document equals its guess.

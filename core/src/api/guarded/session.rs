@@ -109,16 +109,17 @@ impl GuardedSession {
 
     /// Runs `write`, which writes a document of `bytes` to the collection `name`, unless the transaction would exceed the
     /// limits of the caller's tenant.
-    fn staged<T>(&self, name: &str, bytes: usize, write: impl FnOnce() -> Result<T>) -> Result<T> {
+    fn stage<T>(&self, name: &str, bytes: usize, write: impl FnOnce() -> Result<T>) -> Result<T> {
         let bytes = bytes as u64;
-        let before = {
+        let (staged_records, staged_bytes) = {
             let staged = self.staged.lock();
             (staged.records, staged.bytes)
         };
-        self.check_room(before.0 + 1, before.1 + bytes)?;
+        self.check_room(staged_records + 1, staged_bytes + bytes)?;
         let written = write().map_err(|error| self.guard.without_data(name, error))?;
         let mut staged = self.staged.lock();
-        (staged.records, staged.bytes) = (staged.records + 1, staged.bytes + bytes);
+        staged.records += 1;
+        staged.bytes += bytes;
         if !staged.collections.contains(name) {
             staged.collections.insert(name.to_owned());
         }
@@ -141,7 +142,7 @@ impl Session for GuardedSession {
 
     fn insert(&self, name: &str, item: Keyed) -> Result<String> {
         check!(self, "insert", name);
-        self.staged(name, item.document.len_bytes(), || self.session.insert(name, item))
+        self.stage(name, item.document.len_bytes(), || self.session.insert(name, item))
     }
 
     fn put(
@@ -153,7 +154,7 @@ impl Session for GuardedSession {
     ) -> Result<String> {
         check!(self, "put", name);
         let bytes = document.len_bytes();
-        self.staged(name, bytes, || self.session.put(name, key, document, expect))
+        self.stage(name, bytes, || self.session.put(name, key, document, expect))
     }
 
     fn get(&self, name: &str, key: &str, for_update: bool) -> Result<Option<Record>> {

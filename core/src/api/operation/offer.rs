@@ -161,7 +161,8 @@ pub const ALL: &[Offer] = &{
         let mut at = 0;
         while at < FAMILIES[family].len() {
             all[count] = FAMILIES[family][at];
-            (count, at) = (count + 1, at + 1);
+            count += 1;
+            at += 1;
         }
         family += 1;
     }

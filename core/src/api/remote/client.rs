@@ -84,7 +84,8 @@ impl Remote {
         transport.writes.draw_client(random);
         let shared = Arc::default();
         let searched = Arc::default();
-        let (reads_past, reads_revisions) = Default::default();
+        let reads_past = AtomicBool::new(false);
+        let reads_revisions = AtomicBool::new(false);
         Remote { transport, shared, reads_past, reads_revisions, searched }
     }
 

@@ -216,7 +216,7 @@ impl Feed {
         Ok(heard)
     }
 
-    fn ready(&mut self) -> Option<Result<Event>> {
+    fn pop_event(&mut self) -> Option<Result<Event>> {
         let event = wire::read_event(self.ready.next()?);
         if let Ok(event) = &event {
             match &mut self.scope {
@@ -235,7 +235,7 @@ impl Follow for Feed {
     fn next(&mut self, timeout: Duration) -> Result<Option<Event>> {
         // A cancelled call runs once more. Nobody gets its result, so it must not take an event.
         let is_over = self.stopper.is_stopped() || repeatable(suspension::is_cancelled);
-        if !is_over && let Some(event) = self.ready() {
+        if !is_over && let Some(event) = self.pop_event() {
             return event.map(Some);
         }
         repeatable(|| {
@@ -260,7 +260,7 @@ impl Feed {
     fn next_until(&mut self, until: Option<Instant>) -> Result<Option<Event>> {
         let earlier = self.failed.take();
         while !self.stopper.is_stopped() && !suspension::is_cancelled() {
-            if let Some(event) = self.ready() {
+            if let Some(event) = self.pop_event() {
                 return event.map(Some);
             }
             self.transport.check_open()?;
@@ -296,7 +296,7 @@ impl Iterator for Feed {
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            if let Some(event) = self.ready() {
+            if let Some(event) = self.pop_event() {
                 return Some(event);
             }
             let heard = self.hear(None).transpose()?;

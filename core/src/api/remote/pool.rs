@@ -82,7 +82,14 @@ struct Shared<C> {
     requests_max: AtomicU32,
     /// The connections, and the load of each at the same index. None is ever removed, so the index
     /// in a `ConnectionPermit` stays valid.
-    connections: Mutex<(Vec<C>, Vec<Load>)>,
+    connections: Mutex<PoolEntries<C>>,
+}
+
+/// The connections of a pool, guarded by its mutex.
+struct PoolEntries<C> {
+    open: Vec<C>,
+    /// The load of the connection with the same index.
+    loads: Vec<Load>,
 }
 
 impl<C> Clone for Pool<C> {
@@ -93,7 +100,7 @@ impl<C> Clone for Pool<C> {
 
 impl<C> fmt::Debug for Pool<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Pool").field(&self.0.connections.lock().1).finish()
+        f.debug_tuple("Pool").field(&self.0.connections.lock().loads).finish()
     }
 }
 
@@ -104,7 +111,7 @@ impl<C: Clone> Pool<C> {
         Pool(Arc::new(Shared {
             connect: Box::new(connect),
             requests_max,
-            connections: Mutex::default(),
+            connections: Mutex::new(PoolEntries { open: Vec::new(), loads: Vec::new() }),
         }))
     }
 
@@ -118,7 +125,7 @@ impl<C: Clone> Pool<C> {
     pub fn take(&self, used: Use) -> Result<(C, Place<C>)> {
         let requests_max = self.0.requests_max.load(Ordering::Relaxed);
         let mut connections = self.0.connections.lock();
-        let (open, loads) = &mut *connections;
+        let PoolEntries { open, loads } = &mut *connections;
         let number = match choose(loads, used, requests_max) {
             Some(number) => number,
             None if open.len() < CONNECTIONS_MAX => {
@@ -149,7 +156,7 @@ pub struct Place<C> {
 
 impl<C> Drop for Place<C> {
     fn drop(&mut self) {
-        self.pool.0.connections.lock().1[self.number][self.used as usize] -= 1;
+        self.pool.0.connections.lock().loads[self.number][self.used as usize] -= 1;
     }
 }
 

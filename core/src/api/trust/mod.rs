@@ -150,8 +150,15 @@ impl Trust {
     /// which no configured key has signed; `unsupported` if the file has a newer version.
     pub fn new(keys: VerifierKeys, state: Option<(Arc<dyn Vfs>, PathBuf)>) -> Result<Trust> {
         let file = state.map(|(vfs, path)| StateFile::new(vfs, path)).transpose()?;
-        let (memory, waiting, names, warnings, turn) = Default::default();
-        let trust = Trust { keys, memory, waiting, names, warnings, file, turn };
+        let trust = Trust {
+            keys,
+            memory: Default::default(),
+            waiting: Default::default(),
+            names: Default::default(),
+            warnings: Default::default(),
+            file,
+            turn: Default::default(),
+        };
         if let Some(file) = trust.file.as_ref().filter(|_| !trust.keys.is_empty()) {
             let contents = trust.read(file, &Contents::new())?;
             let mut memory = trust.memory.write();

@@ -83,7 +83,9 @@ impl Driver {
         let runtime = Some(runtime.map_err(|error| {
             Error::new(Code::Unavailable, format!("cannot start the connection's thread: {error}"))
         })?);
-        let (state, leaves, returns) = Default::default();
+        let state = Default::default();
+        let leaves = Notify::new();
+        let returns = Condvar::default();
         let drivers = Arc::new(Drivers { runtime, state, leaves, returns });
         let own = drivers.clone();
         let started = RealThreads.start(NAME, Box::new(move || own.run()));

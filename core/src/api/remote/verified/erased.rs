@@ -75,8 +75,8 @@ impl Scan {
             }
             let verified = newest(&self.remote, &self.name, &self.trust)?;
             self.check_same_log(verified.checkpoint())?;
-            (search.size, search.checkpoints) =
-                (verified.checkpoint().size, search.checkpoints + 1);
+            search.size = verified.checkpoint().size;
+            search.checkpoints += 1;
         }
         let first_seq = search.searched.leaves.end;
         let end_seq = search.size.min(first_seq + SEARCHED_AT_ONCE);
