@@ -94,7 +94,7 @@ impl Watch {
             bytes += event.record.document.len_bytes();
             page.push(event);
             let is_full = page.len() >= PAGE_EVENTS || bytes >= PAGE_BYTES;
-            // After an error, the feed returns it again for the next page.
+            // An error does not move the feed. So the next page tries again, and reports it if it lasts.
             next = if is_full { None } else { self.next_within(Duration::ZERO).unwrap_or(None) };
         }
         Ok(page)

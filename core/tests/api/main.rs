@@ -5,6 +5,7 @@ mod app;
 mod conversions;
 mod declarations;
 mod engine;
+mod feeds;
 mod memory;
 mod promised;
 mod subjects;

@@ -153,6 +153,9 @@ struct Feed {
     /// read from its beginning.
     positions: HashMap<CollectionId, u64>,
     batch: Batch,
+    /// Where `batch` ends in each collection. `positions` moves there only after the whole batch was read, so that
+    /// the call after a failed read begins at the first event that was not returned.
+    batch_ends: Vec<(CollectionId, u64)>,
     stopper: Stopper,
 }
 
@@ -167,6 +170,7 @@ impl Feed {
             filter,
             positions: HashMap::new(),
             batch: Batch::default(),
+            batch_ends: Vec::new(),
             stopper: Stopper::new(move || env.published.notify()),
         }
     }
@@ -205,7 +209,7 @@ impl Feed {
         }
     }
 
-    /// Prepares a batch of the changes since the last call. Returns false if there are none.
+    /// Prepares a batch of the changes since the last call. Returns false if no log has grown.
     fn fill(&mut self) -> Result<bool> {
         self.database.check_open()?;
         let state = self.source.shard.snapshot();
@@ -218,9 +222,22 @@ impl Feed {
                 ends.push((view.collection.id, view.end_seq));
             }
         }
-        self.positions.extend(ends);
         self.batch = Batch::of(streams)?;
-        Ok(!self.batch.heads.is_empty())
+        self.batch_ends = ends;
+        Ok(!self.batch_ends.is_empty())
+    }
+
+    /// Returns the next event of the batch that passes the filter, and moves the feed behind it.
+    fn next_in_batch(&mut self) -> Result<Option<Event>> {
+        while let Some((mark, record)) = self.batch.pop().transpose()? {
+            let is_match = self.wants(&record)?;
+            self.positions.insert(mark.id, mark.seq + 1);
+            if is_match {
+                return Ok(Some(Event { record, cursor: mark.encode() }));
+            }
+        }
+        self.positions.extend(self.batch_ends.drain(..));
+        Ok(None)
     }
 
     /// Reopens a folder that was opened read-only, and continues in the same logs.
@@ -253,10 +270,12 @@ impl Feed {
             None => clock.monotonic_us().saturating_add(timeout_us),
         };
         while !self.stopper.is_stopped() && !suspension::is_cancelled() {
-            while let Some(event) = self.batch.next().transpose()? {
-                if self.wants(&event.record)? {
-                    return Ok(Some(event));
-                }
+            let event = self.next_in_batch().inspect_err(|_| {
+                self.batch = Batch::default();
+                self.batch_ends.clear();
+            })?;
+            if event.is_some() {
+                return Ok(event);
             }
             let seen = env.published.seen();
             if self.fill()? {
