@@ -62,7 +62,7 @@ pub struct ServerState {
     pub contact: Option<Contact>,
     /// Scheduled backups.
     pub backups: Arc<Backups>,
-    /// How outsiders attest the logs of `engine`, if a server does this.
+    /// The jobs that get the logs of `engine` cosigned, published and time-stamped. The server sets this once.
     attesting: OnceLock<Weak<Attesting>>,
     /// The last complete verification of each collection on this node.
     #[cfg(feature = "console")]
@@ -71,15 +71,15 @@ pub struct ServerState {
     pub panics: Arc<AtomicU64>,
     /// The requests of each token and collection.
     pub(crate) traffic: Arc<Traffic>,
-    /// The writes that clients have given up.
+    /// The writes that clients have cancelled.
     pub(crate) refused: Arc<Refused>,
-    /// The permits to run calls.
+    /// The permits to run calls. A reload of the configuration can replace the pools atomically.
     pub(crate) shares: Arc<ArcSwap<Shares>>,
     /// The groups of the cluster, if [`App::db`] is the whole database and `engine` only its group 0.
     hub: Option<Arc<Hub>>,
 }
 
-/// In the extensions of a request that another group than 0 answers, or all groups together.
+/// A request extension with the [`App`] that serves the request: that of a group other than 0, or of all groups.
 #[derive(Clone, Debug)]
 pub(crate) struct Chosen(pub App);
 
@@ -152,7 +152,7 @@ impl App {
         App::with_state(db, state)
     }
 
-    /// Names the jobs that attest the logs of this group. Only the first call has an effect.
+    /// Registers the jobs that attest the logs of this group. Only the first call has an effect.
     pub(crate) fn set_attesting(&self, attesting: &Arc<Attesting>) {
         self.attesting.get_or_init(|| Arc::downgrade(attesting));
     }
@@ -226,8 +226,8 @@ impl App {
         self.caller.as_ref().map_or("", |caller| &caller.guard.principal.name)
     }
 
-    /// Returns the engine, for an operation on one collection that [`Db`] does not offer. Fails if the caller lacks the
-    /// permission.
+    /// Returns the engine, for an operation on one collection that [`Db`] does not offer. Fails if the caller lacks
+    /// the permission.
     pub fn reach(&self, operation: &str, collection: &str) -> Result<&Arc<Database>> {
         self.check(operation, needs(On::Collection, operation), collection, None)?;
         Ok(&self.engine)
@@ -267,14 +267,15 @@ impl App {
         }
     }
 
-    /// Returns the revisions of a key, the oldest first, or those after `cursor`. Fails if the caller may not read them.
+    /// Returns the revisions of a key, the oldest first, or those after `cursor`. Fails if the caller may not read
+    /// them.
     pub fn revisions(&self, name: &str, key: &str, cursor: Option<&str>) -> Result<Revisions> {
         self.check("history", needs(On::Collection, "history"), name, Some(key))?;
         Revisions::of_key(&self.engine, name, key, cursor)
     }
 
-    /// Fails if this node has lost contact with its cluster, because its feeds would get no new records. A reader that
-    /// `accepts_old` data is not refused.
+    /// Fails if this node has lost contact with its cluster, because its feeds would get no new records. With
+    /// `accepts_stale`, the reader is not refused.
     pub fn check_feed(&self, accepts_old: bool) -> Result<()> {
         match &self.contact {
             Some(contact) if !accepts_old => contact.check(),
@@ -282,8 +283,8 @@ impl App {
         }
     }
 
-    /// Counts `count` more requests of the caller's tenant, for a call that contains several. Fails with `rate_limited`
-    /// if the tenant sends too many.
+    /// Counts `count` more requests of the caller's tenant, for a call that contains several. Fails with
+    /// `rate_limited` if the tenant sends too many.
     pub fn count_requests(&self, count: u32) -> Result<()> {
         self.tenant().map_or(Ok(()), |tenant| self.access.limits.take_requests(tenant, count))
     }
@@ -326,8 +327,8 @@ impl App {
         }
     }
 
-    /// The receipt of exactly the revision in `record`. In a feed this is not always the newest one. `None` if the record
-    /// was erased since, together with its personal key.
+    /// The receipt of exactly the revision in `record`. In a feed this is not always the newest one. `None` if the
+    /// record was erased since, together with its personal key.
     pub fn receipt(&self, record: &Record) -> Result<Option<Vec<u8>>> {
         let options = ProveOptions { revision: Some(record.revision), ..ProveOptions::default() };
         let collection = self.db.collection(&record.collection);
@@ -360,7 +361,7 @@ impl App {
         self.caller.as_ref().is_none_or(|caller| caller.uses_quietly(Permission::Prove, collection))
     }
 
-    /// Executes an operation that a client has requested. Returns the answer as JSON.
+    /// Executes an operation that a client has requested. Returns the result as JSON.
     pub fn perform(
         &self,
         offer: &Offer,
@@ -373,8 +374,8 @@ impl App {
         offer.perform(&self.db, arguments, control)
     }
 
-    /// Fails if the server does not authenticate, because otherwise every client could create an administrator. Guests of
-    /// a shared folder can do that with its files anyway.
+    /// Fails if the server does not authenticate, because otherwise every client could create an administrator. Local
+    /// clients of a shared folder pass, because they can do that with its files anyway.
     fn check_authentication(&self) -> Result<()> {
         match self.access.is_required() || self.access.has_files {
             true => Ok(()),

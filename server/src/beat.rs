@@ -1,5 +1,5 @@
-//! A common rhythm for periodic tasks. A node with many groups has hundreds of them. If they run at the same moments, one wake-up
-//! serves all, and their messages to another node share a system call.
+//! Aligns the timers of periodic tasks. A node with many groups has hundreds of them. If they run at the same moments,
+//! one wake-up serves all, and their messages to another node share a system call.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -8,7 +8,8 @@ use tokio::time::{Instant, sleep};
 
 static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// Returns the time until the next multiple of `interval` since the first call. It is never zero, unless `interval` is.
+/// Returns the time until the next multiple of `interval` since the first call. It is never zero, unless `interval`
+/// is.
 pub fn until_next(interval: Duration) -> Duration {
     rest_of(interval, ORIGIN.elapsed())
 }

@@ -42,7 +42,7 @@ pub enum Phase {
 pub struct Running {
     /// Access to the database for requests.
     pub app: App,
-    /// The configuration in force.
+    /// The configuration in force. A reload replaces it as a whole, and readers take no lock.
     pub config: Arc<ArcSwap<Config>>,
     /// Why the configuration file was refused when it was last read.
     pub(crate) invalid_settings: ArcSwapOption<String>,
@@ -50,11 +50,11 @@ pub struct Running {
     pub(crate) protections: Protections,
     /// Counters of the server itself.
     pub metrics: Metrics,
-    /// The results of the last health checks.
+    /// The results of the last health checks. Only the monitor replaces them.
     pub health: ArcSwap<Report>,
     /// Certificates.
     pub tls: Arc<Tls>,
-    /// How outsiders attest the logs of group 0.
+    /// The jobs that get the logs of group 0 cosigned, published and time-stamped.
     pub attesting: Arc<Attesting>,
     /// The state of the followed PostgreSQL database.
     pub followed: Arc<Followed>,

@@ -1,5 +1,6 @@
-//! Starts tasks of tokio without their types. The compiler generates tokio's code for a task again for each type of future,
-//! closure and result. The server has several hundred, so it passes all of them in boxes, and needs this code twice.
+//! Starts tasks of tokio without their types. The compiler generates tokio's code for a task again for each type of
+//! future, closure and result. The server has several hundred, so it passes all of them in boxes, and needs this code
+//! twice.
 
 use std::any::Any;
 use std::marker::PhantomData;
@@ -65,13 +66,13 @@ pub fn spawn_on<T: Send + 'static>(
     Task(runtime.spawn(future), PhantomData)
 }
 
-/// Runs `act` on a thread for blocking work of the current runtime.
+/// Runs `work` on a thread for blocking work of the current runtime.
 pub fn spawn_blocking<T: Send + 'static>(act: impl FnOnce() -> T + Send + 'static) -> Task<T> {
     let act: Box<dyn FnOnce() -> Erased + Send> = Box::new(|| erase(act()));
     Task(tokio::task::spawn_blocking(act), PhantomData)
 }
 
-/// Runs `work` on a thread that may wait for the disk. `act` names it in the error after a panic.
+/// Runs `work` on a thread that may wait for the disk. `description` names it in the error after a panic.
 pub async fn blocking<T: Send + 'static>(
     act: &'static str,
     work: impl FnOnce() -> Result<T> + Send + 'static,

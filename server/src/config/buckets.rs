@@ -1,4 +1,5 @@
-//! How the server reaches a bucket. The tables `[backup]`, `[publish]` and `[archive]` describe it with the same four settings.
+//! How the server reaches a bucket. The tables `[backup]`, `[publish]` and `[archive]` describe it with the same four
+//! settings.
 
 use std::path::{Path, PathBuf};
 
@@ -30,8 +31,8 @@ fn given<T: From<String>>(setting: &str) -> Option<T> {
 }
 
 impl BackupSettings {
-    /// How a command reaches the backup at `address`. These settings apply to their own bucket. The command may run on another
-    /// machine, where the variables of AWS replace the files that it lacks.
+    /// How a command reaches the backup at `address`. These settings apply to their own bucket. The command may run on
+    /// another machine, where the variables of AWS replace the files that it lacks.
     pub fn access_to(&self, address: &Path) -> PlaceOptions {
         let bucket = |path: &Path| path.iter().take(2).collect::<PathBuf>();
         if bucket(address) != bucket(Path::new(&self.place)) {
@@ -47,7 +48,7 @@ impl BackupSettings {
 impl ArchiveTable {
     /// Lets `options` open archives with the credentials and the certificate authority of this table.
     pub fn give_access(&self, options: blockdb::Options) -> blockdb::Options {
-        // The engine passes the service of each place, which can be a former one.
+        // The engine passes the endpoint and region of each object store, because it also opens former stores.
         let access = PlaceOptions { endpoint: None, region: None, ..self.place_options() };
         blockdb_storage::with_archives(options, &access)
     }

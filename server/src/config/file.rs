@@ -1,5 +1,5 @@
-//! Parses a configuration file. TOML forbids a second table of one name, but operators append snippets of the manual to
-//! their file. So a repeated table adds to the earlier one, and a repeated setting replaces the earlier value.
+//! Parses a configuration file. TOML forbids a second table of one name, but operators append snippets of the manual
+//! to their file. So a repeated table adds to the earlier one, and a repeated setting replaces the earlier value.
 
 use std::path::Path;
 

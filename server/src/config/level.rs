@@ -8,8 +8,8 @@ use blockdb::{Error, Result};
 const LEVELS: [&str; 5] = ["error", "warn", "info", "debug", "trace"];
 /// The default level of modules that are not named.
 const OTHERS: &str = "info";
-/// openraft logs every vote and every lost message, so it is off by default. The server itself logs who leads and which
-/// nodes are missing.
+/// openraft logs every vote and every lost message, so it is off by default. The server itself logs who leads and
+/// which nodes are missing.
 const QUIET: [&str; 2] = ["openraft=off", "openraft"];
 
 /// Converts `text` to the syntax of the logging library, and adds a level for all modules that are not named.

@@ -1,4 +1,5 @@
-//! Relates the paths in the settings to the database: the folder of its server, and destinations that are lost together with it.
+//! Relates the paths in the settings to the database. Finds the folder of its server, and detects destinations on the
+//! same disk.
 
 use std::path::{Path, PathBuf};
 
@@ -9,10 +10,10 @@ pub const DATABASE: &str = "data";
 /// The name of the settings there.
 pub const SETTINGS_FILE: &str = "blockdb.toml";
 
-/// The warning for backups that are next to their database.
+/// The warning for backups that are on the disk of their database.
 pub const LOCAL_BACKUPS: &str = "backups: they are on the disk of the database, and are lost with it. Set backup.place to a bucket or to another machine";
 
-/// Whether `place` is a folder on the file system of the database in `dir`. The folder need not exist yet.
+/// Whether `destination` is a folder on the file system of the database in `dir`. The folder need not exist yet.
 pub fn is_next_to(place: &str, dir: &Path) -> bool {
     !place.is_empty() && !place.contains("://") && device_of(Path::new(place)) == device_of(dir)
 }
@@ -24,8 +25,8 @@ pub fn folder_of_certificates(config: &Config) -> Option<&Path> {
     certificate.parent()?.parent().filter(|_| is_from_init)
 }
 
-/// The absolute path of the server's folder around the database in `dir`, if there is one. A folder can have several paths, and
-/// that in `config` is preferred.
+/// The absolute path of the server's folder around the database in `dir`, if there is one. A folder can have several
+/// paths, and that in `config` is preferred.
 pub fn server_folder_of(dir: &Path, config: &Config) -> Option<PathBuf> {
     let real = dir.canonicalize().ok()?;
     let given = std::path::absolute(dir).ok()?;

@@ -14,7 +14,7 @@ static DEFAULTS: LazyLock<Table> = LazyLock::new(|| to_table(&Config::default())
 /// The settings of one protection that differ from their defaults, by their names.
 pub type Values = Table;
 
-/// Something that guards a database, and that its servers must not lose by accident.
+/// A safeguard of a database that its servers must not turn off by accident.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Protection {

@@ -1,7 +1,7 @@
 //! Finds the address of a client behind the proxies of `server.proxies`.
 //!
-//! Each proxy appends the address of its peer to `X-Forwarded-For`. So the list is read from its end, and only as long as a
-//! trusted proxy has written the entry. The client can have invented all entries before its own.
+//! Each proxy appends the address of its peer to `X-Forwarded-For`. So the list is read from its end, and only as long
+//! as a trusted proxy has written the entry. The client can have invented all entries before its own.
 
 use std::net::{IpAddr, SocketAddr};
 

@@ -35,8 +35,8 @@ impl Sources {
         Ok(config)
     }
 
-    /// Loads the configuration without checking it as a whole. Another process than the server may lack variables that some
-    /// settings need, such as the credentials of a bucket.
+    /// Loads the configuration without checking it as a whole. Another process than the server may lack variables that
+    /// some settings need, such as the credentials of a bucket.
     pub fn read(&self) -> Result<Config> {
         let text = self.text()?;
         let mut config = match &self.file {

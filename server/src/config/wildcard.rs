@@ -20,7 +20,8 @@ pub fn with_port_of(address: &str) -> Result<SocketAddr> {
     Ok(SocketAddr::new(for_name(address)?, port))
 }
 
-/// A name with both kinds of address gets IPv4, because clients try each address, and some machines have IPv6 turned off.
+/// A name with both kinds of address gets IPv4, because clients try each address, and some machines have IPv6 turned
+/// off.
 fn for_addresses(mut resolved: impl Iterator<Item = SocketAddr>) -> IpAddr {
     match resolved.any(|address| address.is_ipv4()) {
         true => Ipv4Addr::UNSPECIFIED.into(),

@@ -71,14 +71,14 @@ pub struct Received<T> {
     pub request: T,
 }
 
-/// The id under which the result of a write is stored. It contains the name of the caller.
+/// Registers a write, and returns the id under which its result is stored. The id contains the name of the caller.
 pub fn request_of(app: &App, id: Option<v1::RequestId>) -> Result<Option<RequestId>> {
     let id = wire::read_request(id, KEEP_SECONDS)?;
     id.iter().try_for_each(|id| app.begin_write(client_of(id.lane), id.number))?;
     Ok(if app.caller.is_some() { id.map(|id| id.by(app.caller_name())) } else { id })
 }
 
-/// Runs `act` on a thread for blocking work and returns its result as a response.
+/// Runs `work` on a thread for blocking work and returns its result as a response.
 pub async fn answer<T: Send + 'static>(
     app: &App,
     act: impl FnOnce(&App) -> Result<T> + Send + 'static,
@@ -120,7 +120,7 @@ fn messages<T: Send + 'static>(
     Box::pin(pieces.map(|piece| piece.map_err(|error| status_of(&error))))
 }
 
-/// Carries out operations with `open`, and streams the messages that it returns. A short answer is complete before the
+/// Executes operations with `open`, and streams the messages that it returns. A short result is complete before the
 /// response begins, and counts as a call and not as a stream. A long one waits if too many streams are open.
 pub async fn parts<T, I>(
     app: &App,
@@ -158,11 +158,11 @@ pub async fn administer<T: Send + 'static>(
     app.administer(act).await.map(Response::new).map_err(|error| status_of(&error))
 }
 
-/// The records of a response, and what its messages say about them.
+/// The records of a response, and the metadata that its messages carry.
 pub struct Listed {
     records: Records,
     source: Source,
-    /// Receives what a query has left out. If it has entries after the last record, a further message has them.
+    /// Counts the values that a query has skipped. If there are any, a further message after the last record has them.
     pub tally: Tally,
     /// Whether the query has omitted its first records.
     pub has_skipped: bool,
@@ -170,7 +170,7 @@ pub struct Listed {
 
 /// What a response reads. It decides what happens to a slow reader.
 enum Source {
-    /// The server gives a slow reader up, who can ask for the rest of the snapshot.
+    /// The server ends the stream of a slow reader, who can then request the rest of the snapshot.
     Snapshot(Snapshot),
     /// The server waits for a slow reader until the transaction ends. Its lease and its timeout limit this.
     Transaction(Arc<Transaction>),
@@ -220,8 +220,8 @@ impl Listed {
     }
 }
 
-/// Streams the records that `read` returns. If the request `has_moment`, the response begins only with its first message.
-/// Until then, a node of a cluster can forward the request or confirm that it leads.
+/// Streams the records that `read` returns. If the request `has_moment`, the response begins only with its first
+/// message. Until then, a node of a cluster can forward the request or confirm that it leads.
 pub async fn records(
     app: &App,
     form: Form,

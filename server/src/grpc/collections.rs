@@ -1,4 +1,4 @@
-//! Collections, their schemas and their indexes. Each function answers the call of the same name.
+//! Collections, their schemas and their indexes. Each function handles the RPC of the same name.
 
 use blockdb::api::operation::collections::IndexDeclaration;
 use blockdb::api::remote::wire;

@@ -1,4 +1,4 @@
-//! Operations on the whole database. Each function answers the call of the same name.
+//! Operations on the whole database. Each function handles the RPC of the same name.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

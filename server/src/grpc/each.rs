@@ -1,7 +1,7 @@
 //! Calls that carry the inserts or reads of several callers. Each of these has its own result. The server returns an
-//! empty one if it cannot finish an insert or a read at once, so that no caller waits for the locks of another one. The
-//! client then sends this insert or read in a call of its own. Each function answers the call of the same name.
-//! A request for a receipt counts as a read.
+//! empty one if it cannot finish an insert or a read at once, so that no caller waits for the locks of another one.
+//! The client then sends this insert or read in a call of its own. Each function handles the RPC of the same name. A
+//! request for a receipt counts as a read.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -32,8 +32,8 @@ const EACH_MAX: usize = 1000;
 const READS_IN_TURN: usize = 16;
 /// Threads that read for one call. Each can have a record of the maximum size in memory.
 const THREADS_MAX: usize = 16;
-/// Size of the records that these threads may read before they stop. The response has room for a quarter of them, but it
-/// must contain the first ones, and the threads do not read at the same speed.
+/// Size of the records that these threads may read before they stop. The response has room for a quarter of them, but
+/// it must contain the first ones, and the threads do not read at the same speed.
 const READ_BYTES_MAX: usize = 4 * ANSWER_BYTES_MAX;
 
 /// Checks the number of inserts or reads in a call. Each counts as a request of the caller's tenant.
@@ -62,8 +62,8 @@ pub async fn insert_each(
     }
     let (sent, asked): (Vec<Sent>, Vec<Vec<Asked>>) =
         groups.into_iter().map(|(name, group)| split(&app, name, group)).unzip();
-    // If all inserts into a collection fail, for example because a permission is missing, they get no results. The clients
-    // then get the error from `Insert`.
+    // If all inserts into a collection fail, for example because a permission is missing, they get no results. The
+    // clients then get the error from `Insert`.
     let inserted = app.insert_each(sent).await.unwrap_or_default();
     let inserted = asked.into_iter().zip(inserted);
     let inserted =
@@ -82,7 +82,7 @@ pub async fn insert_each(
     Ok(Response::new(v1::InsertEachResponse { results }))
 }
 
-/// What the result of an insert needs of its request.
+/// The parts of an insert request that are needed to build its result.
 struct Asked {
     /// Its index in the call.
     place: usize,
@@ -90,7 +90,8 @@ struct Asked {
     document: Option<Bytes>,
 }
 
-/// Divides the inserts into one collection, which come with their places in the call, into what the queue and the results need.
+/// Converts the inserts into one collection to a batch for the queue, and a context for each result. Each insert comes
+/// with its index in the call.
 fn split(
     app: &App,
     collection: String,
@@ -157,7 +158,8 @@ pub async fn get_each(received: Received<v1::GetEachRequest>) -> Answer<v1::GetE
     let gets = request.gets;
     admit(&app, gets.len())?;
     let read = move |app: &App, get: &v1::GetRequest| {
-        // A read in a transaction can wait for a lock, and one that is recorded in the audit log can wait for the disk.
+        // A read in a transaction can wait for a lock, and one that is recorded in the audit log can wait for the
+        // disk.
         let is_quick = get.transaction.is_none() && app.reads_quietly(&get.collection);
         // `Get` returns the error to the client.
         let found =
@@ -224,8 +226,8 @@ async fn read_on_threads<Q: Send + 'static, R: Message + Default + 'static>(
     part(results, true).map(|(results, _)| results)
 }
 
-/// Reads until the response would exceed 4 MiB, or until all threads of the call have read too much. `bytes` is the size
-/// of the results that they have read.
+/// Reads until the response would exceed 4 MiB, or until all threads of the call have read too much. `bytes` is the
+/// size of the results that they have read.
 fn read_in_turn<Q, R: Message>(
     app: &App,
     requests: &[Q],

@@ -1,5 +1,5 @@
-//! Streams changes while they are committed. An idle feed is a sleeping task. After a commit it reads the new events on
-//! a thread for blocking work, as fast as the client takes them.
+//! Streams changes while they are committed. An idle feed is a sleeping task. After a commit it reads the new events
+//! on a thread for blocking work, as fast as the client takes them.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Bulk inserts. Items arrive in a stream, are committed in batches, and each commit is reported at once. The next
-//! message is read while a batch is committed, and no more than that is kept in memory. If the next message comes late,
-//! the items before it are committed, although their batch is not full.
+//! message is read while a batch is committed, and no more than that is kept in memory. If the next message comes
+//! late, the items before it are committed, although their batch is not full.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::app::App;
 use crate::grpc::answers::{Answers, stream_to_the_end};
 use crate::requests::import::{Decoded, Decoder, Import};
 
-/// Answers a bulk insert. If it `is_forwarded`, a proxy may be between the server and the client.
+/// Handles a bulk insert. If it `is_forwarded`, a proxy may be between the server and the client.
 pub async fn insert_many(
     app: &App,
     is_forwarded: bool,
@@ -43,12 +43,13 @@ pub async fn insert_many(
             done,
         };
         if is_forwarded && messages.ready.as_slice().is_empty() {
-            // The packages send their items when they have the header of the response. nginx holds it back until a message follows.
+            // The client libraries send their items when they have the header of the response. nginx holds this header
+            // back until a message follows.
             pieces.put(told(0, &BulkResult::default(), false))?;
         }
         let mut committed = |items: u64, result: &BulkResult| {
             // If the client has disconnected or reads nothing, the items that it has sent are inserted all the same.
-            // The last `put` fails then too, so the client does not take the answer for complete.
+            // The last send fails then too, so the client does not take the response for complete.
             let _ = pieces.put(told(items, result, false));
         };
         let result = import.run(app, messages, &mut committed)?;

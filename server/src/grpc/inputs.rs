@@ -1,5 +1,5 @@
-//! Refuses the fields and metadata that a call cannot obey. Protobuf allows any combination of fields, and ignoring one
-//! would answer a different request. `tests/clients/test_inputs.py` tries every field of the protocol.
+//! Refuses the fields and metadata that a call cannot obey. Protobuf allows any combination of fields, and ignoring
+//! one would answer a different request. `tests/clients/test_inputs.py` tries every field of the protocol.
 
 use std::any::Any;
 

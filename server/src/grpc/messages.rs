@@ -1,5 +1,5 @@
-//! Distributes the items of a list over messages that gRPC clients accept by default. A message is larger only if it has
-//! a single, large item.
+//! Distributes the items of a list over messages that gRPC clients accept by default. A message is larger only if it
+//! has a single, large item.
 
 use blockdb::hosting::limits::{ANSWER_BYTES_MAX, MESSAGE_BYTES_MAX};
 use blockdb::{Code, Error, Result};

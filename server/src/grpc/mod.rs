@@ -37,7 +37,7 @@ use crate::requests::front::{self, Protocol, SERVICE};
 
 pub use service::Service;
 
-/// Answers gRPC calls. Those of the service for clients bypass the router, which would cost more than a read.
+/// Dispatches gRPC calls. Those of the service for clients bypass the router, which would cost more than a read.
 #[derive(Debug)]
 pub struct Services {
     for_clients: BlockDbServer<Service>,

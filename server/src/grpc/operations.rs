@@ -20,20 +20,20 @@ pub struct Reports<'p, T> {
     pieces: &'p Pieces<T>,
     /// Makes a message of the amount of work done, and the total.
     message: fn(u64, u64) -> T,
-    /// The amount in the last report.
+    /// The amount in the last report. A thread that cannot lock it at once skips its report.
     last: Mutex<u64>,
     /// Ends the operation.
     stop: Arc<AtomicBool>,
 }
 
 impl<'p, T: Send + 'static> Reports<'p, T> {
-    /// Reports to the client that reads `pieces`. Sets `stop` if it has gone.
+    /// Reports to the client through `sender`. Sets `stop` if the client has disconnected.
     pub fn new(pieces: &'p Pieces<T>, message: fn(u64, u64) -> T, stop: Arc<AtomicBool>) -> Self {
         Reports { pieces, message, last: Mutex::new(0), stop }
     }
 
-    /// Sends at most about a hundred reports. Ends the operation if the client has disconnected or reads nothing, because
-    /// it would not receive the result either.
+    /// Sends at most about a hundred reports. Ends the operation if the client has disconnected or reads nothing,
+    /// because it would not receive the result either.
     pub fn send(&self, done: u64, total: u64) {
         let Ok(mut last) = self.last.try_lock() else { return };
         if done >= *last + total.div_ceil(100).max(1) {
@@ -74,8 +74,8 @@ pub async fn perform(
     Ok(parts.map(ready))
 }
 
-/// Some HTTP routes take one argument as their whole body. If `arguments` has the fields of such a body, this moves them
-/// into that argument.
+/// Some HTTP routes take one argument as their whole body. If `arguments` has the fields of such a body, this moves
+/// them into that argument.
 fn with_named_body(facts: &Facts, arguments: Document) -> Result<Document> {
     let Some((name, route)) = facts.route.body.zip(facts.http) else { return Ok(arguments) };
     let mut named = Object::new();

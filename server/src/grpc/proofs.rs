@@ -1,4 +1,4 @@
-//! Blocks, checkpoints and proofs. Each function answers the call of the same name.
+//! Blocks, checkpoints and proofs. Each function handles the RPC of the same name.
 
 use blockdb::ProveOptions;
 use blockdb::api::remote::wire;

@@ -1,5 +1,5 @@
-//! Reads and writes of records. Each function answers the call of the same name. A call that names a transaction belongs
-//! to that transaction.
+//! Reads and writes of records. Each function handles the RPC of the same name. A call that names a transaction
+//! belongs to that transaction.
 
 use blockdb::api::each::Insert;
 use blockdb::api::find::FindQuery;
@@ -23,7 +23,8 @@ const PAGE_BYTES_MAX: usize = 3 << 20;
 /// A longer query may have so many conditions that it needs another thread.
 const QUICK_QUERY_BYTES_MAX: usize = 1 << 10;
 
-/// The collection and the query. `tally` receives what it leaves out, if the request asks for that.
+/// Returns the collection and the query. `warnings` counts the values that the query skips, if the request asks for
+/// that.
 fn query(request: v1::FindRequest, tally: &Tally) -> Result<(String, FindQuery)> {
     let name = request.collection.clone();
     let counts = request.count_left_out;
@@ -176,7 +177,7 @@ pub async fn scan(received: Received<v1::ScanRequest>) -> Answer<Answers<v1::Rec
     .await
 }
 
-/// Answers a short query on this thread, with one message at most. `None` if it needs another thread, or fails.
+/// Runs a short query on this thread, and returns one message at most. `None` if it needs another thread, or fails.
 fn find_at_once(app: &App, form: Form, request: &v1::FindRequest) -> Option<Answers<v1::Records>> {
     let is_short = request.limit?.saturating_add(request.skip) <= QUICK_RECORDS_MAX
         && request.encoded_len() <= QUICK_QUERY_BYTES_MAX;
@@ -243,8 +244,8 @@ pub async fn find_page(received: Received<v1::FindPageRequest>) -> Answer<v1::Pa
                     has_skipped,
                 });
             }
-            // The limit applies to documents in CBOR. Keys or JSON can need more room than is left. Read a shorter page,
-            // so that its cursor follows the last record that fits.
+            // The limit applies to documents in CBOR. Keys or JSON can need more room than is left. Read a shorter
+            // page, so that its cursor follows the last record that fits.
             limit = records.len() as u64;
         }
     })

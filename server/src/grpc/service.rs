@@ -19,7 +19,7 @@ use crate::grpc::{
 };
 use crate::requests::forwarded::Forwarded;
 
-/// Answers every call.
+/// The gRPC service for clients.
 #[derive(Clone, Debug)]
 pub struct Service {
     app: App,
@@ -58,7 +58,7 @@ impl Service {
     }
 }
 
-/// Implements the service. Each call is answered by the function of the same name in its module.
+/// Implements the service. Each call is handled by the function of the same name in its module.
 macro_rules! service {
     (
         streams { $($stream:ident: $piece:ident,)* }

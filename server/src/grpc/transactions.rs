@@ -1,4 +1,4 @@
-//! Transactions, as a list of operations or over several calls. Each function answers the call of the same name.
+//! Transactions, as a list of operations or over several calls. Each function handles the RPC of the same name.
 
 use blockdb::api::remote::wire;
 use blockdb::hosting::limits::{ANSWER_BYTES_MAX, MESSAGE_BYTES_MAX};
@@ -64,8 +64,8 @@ fn run(
     Ok((v1::TransactResponse { transaction, timestamp, results: Vec::new() }, results))
 }
 
-/// Collects the results of a transaction for a single message. If they exceed the limit of all messages, the error names
-/// the method `in_parts`, which returns them.
+/// Collects the results of a transaction for a single message. If they exceed the limit of all messages, the error
+/// names the method `in_parts`, which returns them.
 fn in_one_message<T: Message>(
     results: impl Iterator<Item = Result<T>>,
     in_parts: &str,

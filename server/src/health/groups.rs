@@ -1,4 +1,5 @@
-//! Serves `/health/groups`: the groups of a cluster with their leaders and replicas, as `blockdb cluster groups` shows them.
+//! Serves `/health/groups`: the groups of a cluster with their leaders and replicas, as `blockdb cluster groups` shows
+//! them.
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! Shows operators how the server is doing.
 //!
-//! `monitor` runs the checks and raises alerts, `metrics` collects the figures, and `routes` serves both. `readiness`
+//! `monitor` runs the checks and raises alerts, `metrics` collects the metrics, and `routes` serves both. `readiness`
 //! is a client that asks another server whether it is ready.
 
 pub mod groups;

@@ -10,10 +10,10 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
-/// Time limit for the connection, and for the answer, which a server gives from memory.
+/// Time limit for the connection, and for the response, which a server gives from memory.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
-/// Returns `unavailable` if the server at `url` does not answer, or if one of its health checks fails.
+/// Returns `unavailable` if the server at `url` does not respond, or if one of its health checks fails.
 pub fn check_ready(url: &str, options: &ConnectOptions) -> Result<()> {
     let (url, database) = split_database(url)?;
     let endpoint = options.security()?.endpoint(url)?;

@@ -1,5 +1,5 @@
-//! Serves `/health/live`, `/health/ready`, `/health/cluster`, `/health/sources` and `/metrics`. Health is answered from
-//! memory. Metrics are read from the engine, so only one scrape runs at a time.
+//! Serves `/health/live`, `/health/ready`, `/health/cluster`, `/health/sources` and `/metrics`. Health is answered
+//! from memory. Metrics are read from the engine, so only one scrape runs at a time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,7 +46,8 @@ async fn live() -> Response {
 /// space. With `?exclude=disk_space`, low space does not decide the status.
 async fn ready(State(running): State<Arc<Running>>, uri: Uri, extensions: Extensions) -> Response {
     let mut report = Report::clone(&running.health.load());
-    // The equal disks of a cluster fill at the same time. A probe that counts this would leave no node to send requests to.
+    // The equal disks of a cluster fill at the same time. A probe that counts this would leave no node to send
+    // requests to.
     let mut parameters = uri.query().unwrap_or_default().split('&');
     if parameters.any(|parameter| parameter == "exclude=disk_space") {
         report.checks.remove("disk_space");

@@ -57,7 +57,7 @@ pub struct Call {
     /// Never locked. The mutex only allows other threads to share the rest of the call, because a body cannot be
     /// shared.
     body: Mutex<Option<Body>>,
-    /// The memory of the body.
+    /// The share of the memory for request bodies that this body has reserved.
     room: Room,
 }
 
@@ -98,7 +98,7 @@ impl Call {
         Ok(call)
     }
 
-    /// Runs `act` on a thread for blocking work.
+    /// Runs `work` on a thread for blocking work.
     pub async fn run<T: Send + 'static>(
         &self,
         act: impl FnOnce(&App) -> Result<T> + Send + 'static,
@@ -111,7 +111,7 @@ impl Call {
         self.app.call(act).await
     }
 
-    /// Runs `act` on a thread for blocking work, and converts its result to JSON there.
+    /// Runs `work` on a thread for blocking work, and converts its result to JSON there.
     pub async fn answer<T: Serialize>(
         &self,
         act: impl FnOnce(&App) -> Result<T> + Send + 'static,
@@ -119,7 +119,7 @@ impl Call {
         Ok(json(self.run(move |app| text_of(&act(app)?)).await?))
     }
 
-    /// Runs `act`, which reads or writes JSON of about `bytes` bytes.
+    /// Runs `work`, which reads or writes JSON of about `bytes` bytes. Large conversions run on another thread.
     pub async fn convert<T: Send + 'static>(
         &self,
         bytes: usize,
@@ -128,7 +128,7 @@ impl Call {
         if bytes > QUICK_BYTES_MAX { self.app.compute(act).await } else { act() }
     }
 
-    /// Reads one record of `collection` with `act`.
+    /// Reads one record of `collection` with `work`.
     pub async fn look<T: Send + 'static>(
         &self,
         collection: &str,
@@ -187,7 +187,8 @@ impl Call {
         LogBound::parse_given(self.query(name).as_deref())
     }
 
-    /// The moment whose state the client wants to read. `LogBound::Open` without the parameters `as_of` and `as_of_seq`.
+    /// The position whose state the client wants to read. `LogBound::Open` without the parameters `as_of` and
+    /// `as_of_seq`.
     pub fn moment(&self) -> Result<LogBound> {
         LogBound::moment(self.query("as_of").as_deref(), self.number("as_of_seq")?)
     }
@@ -208,7 +209,7 @@ impl Call {
         line_limit(self.number("limit")?, self.query("cursor").as_deref())
     }
 
-    /// Returns an error if one of the parameters `names` is given. `why` completes the message.
+    /// Returns an error if one of the parameters `names` is given. `reason` completes the message.
     pub fn refuse(&self, names: &[&str], why: &str) -> Result<()> {
         match names.iter().find(|name| self.query(name).is_some()) {
             Some(name) => Err(Error::invalid(format!("{name} {why}"))),

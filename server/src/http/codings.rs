@@ -26,7 +26,7 @@ pub async fn normalize(mut request: Request, next: Next) -> Response {
         }
     }
     // These responses are not compressed. The response to HEAD could not state its length otherwise. And if a client
-    // refuses uncompressed responses, the compression layer could return 406 after its write was carried out.
+    // refuses uncompressed responses, the compression layer could return 406 after its write was executed.
     if is_head || refuses_identity(headers) {
         headers.remove(ACCEPT_ENCODING);
     }

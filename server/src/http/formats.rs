@@ -1,7 +1,8 @@
-//! Gives each further format of a response its own route, whose path has an extension: `…/changes.ndjson`. Generated clients
-//! have one type of result for each operation, and they accept all media types that it lists.
+//! Gives each further format of a response its own route, whose path has an extension: `…/changes.ndjson`. Generated
+//! clients have one type of result for each operation, and they accept all media types that it lists.
 //!
-//! The route without the extension still negotiates the format with `Accept`, but the OpenAPI document does not say so.
+//! The route without the extension still negotiates the format with `Accept`, but the OpenAPI document does not say
+//! so.
 
 use super::answer::{CSV, EVENTS, JSON, NDJSON};
 use super::route::{Reply, Route};

@@ -1,5 +1,5 @@
-//! Decompresses the body of a request. It can have several members, as joined files do (RFC 1952, section 2.2). The layer of
-//! tower-http would end after the first one without an error.
+//! Decompresses the body of a request. It can have several members, as joined files do (RFC 1952, section 2.2). The
+//! layer of tower-http would end after the first one without an error.
 
 use std::io::{self, Write};
 
@@ -18,7 +18,8 @@ impl Gunzip {
         Gunzip { decoder: MultiGzDecoder::new(Vec::new()), input: Bytes::new() }
     }
 
-    /// Decompresses a part of the input. The buffers of the decoder limit the result to some ten kilobytes. It can be empty.
+    /// Decompresses a part of the input. The buffers of the decoder limit the result to some ten kilobytes. It can be
+    /// empty.
     pub fn step(&mut self) -> io::Result<Bytes> {
         match self.decoder.write(&self.input)? {
             0 => return Err(io::ErrorKind::InvalidData.into()),

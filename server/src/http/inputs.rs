@@ -1,4 +1,5 @@
-//! Refuses the parameters and headers that a route cannot obey, because ignoring them would answer a different request.
+//! Refuses the parameters and headers that a route cannot obey, because ignoring them would answer a different
+//! request.
 
 use axum::http::HeaderMap;
 use blockdb::{Error, Result};
@@ -6,7 +7,8 @@ use percent_encoding::percent_decode_str;
 
 use super::route::{Place, Route};
 
-/// Refuses the headers that ask for a guarantee which `route` does not give. Other headers belong to proxies and libraries.
+/// Refuses the headers that ask for a guarantee which `route` does not give. Other headers belong to proxies and
+/// libraries.
 pub fn check_headers(route: &Route, headers: &HeaderMap) -> Result<()> {
     const CONDITIONS: &str = "it applies only to GET and PUT of one record";
     for (name, value) in headers {

@@ -1,7 +1,8 @@
 //! States the length of a streamed response, for HTTP/1.0 over TLS or behind a proxy.
 //!
-//! Such a response would end with its connection. nginx takes any end of a TLS connection for a normal one, also a reset. And it
-//! never resets the connection of its own client. So only a length reveals a cut, and the server must have the whole response first.
+//! Such a response would end with its connection. nginx takes any end of a TLS connection for a normal one, also a
+//! reset. And it never resets the connection of its own client. So only a length reveals a truncation, and the server
+//! must have the whole response first.
 
 use axum::body::{Body, HttpBody};
 use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, VIA};
@@ -22,8 +23,8 @@ use crate::requests::stream::Pieces;
 /// The response waits in a file, which must not fill the disk of the database.
 const BYTES_MAX: u64 = 512 << 20;
 
-/// Whether the response will cross a connection of HTTP/1.0 on which a cut is not noticed. In `Via`, each proxy names the version in
-/// which it has received the request (RFC 9110, section 7.6.3).
+/// Whether the response will cross a connection of HTTP/1.0 on which a truncation is not noticed. In `Via`, each proxy
+/// names the version in which it has received the request (RFC 9110, section 7.6.3).
 pub fn needs_length(request: &Request<Body>, has_tls: impl FnOnce() -> bool) -> bool {
     let lines = request.headers().get_all(VIA).iter().filter_map(|line| line.to_str().ok());
     let mut proxies = lines.flat_map(|line| line.split(','));

@@ -1,5 +1,5 @@
-//! The part of a list that a response contains: a page, or the whole list for clients that do not ask for pages. Items
-//! are read while the response is sent, so a long list is never in memory as a whole.
+//! Divides lists into pages. Clients that do not ask for pages get the whole list. Items are read while the response
+//! is sent, so a long list is never in memory as a whole.
 
 use blockdb::Result;
 use blockdb::hosting::limits::ANSWER_BYTES_MAX;
@@ -10,7 +10,7 @@ use super::route::Answer;
 use super::stream;
 use crate::app::App;
 
-/// The limits of a part.
+/// Limits the part of a list that one response contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Part {
     /// Maximum number of items.

@@ -1,17 +1,17 @@
 //! The HTTP interface: JSON under `/v1`, described by `/openapi.json`.
 //!
 //! ```text
-//!                  ┌─▶ the router ──▶ Call ──▶ handler ──▶ answer, or a problem document
+//!                  ┌─▶ the router ──▶ HttpCall ──▶ handler ──▶ response, or a problem document
 //!   table of ──────┼─▶ /openapi.json
 //!   routes         └─▶ the page at /
 //! ```
 //!
-//! Each module of `routes` declares its routes next to their handlers, with parameters, body and responses. A request may only have
-//! parameters that its route declares, so the OpenAPI document always matches the server.
+//! Each module of `routes` declares its routes next to their handlers, with parameters, body and responses. A request
+//! may only have parameters that its route declares, so the OpenAPI document always matches the server.
 //!
 //! Long bodies are streamed: imports as lines, responses as `application/x-ndjson`, feeds as `text/event-stream`. Only
-//! a few pieces are buffered between a thread of the database and a connection. The server gives up a client that makes
-//! no progress for `limits.idle_ms`.
+//! a few chunks are buffered between a thread of the database and a connection. The server disconnects a client that
+//! makes no progress for `limits.idle_ms`.
 
 mod answer;
 mod call;
@@ -125,7 +125,7 @@ pub fn trim_slash(uri: &mut Uri) {
     }
 }
 
-/// Answers one request.
+/// Handles one request.
 async fn serve(route: Arc<Route>, shared: Arc<Shared>, request: Request) -> Response {
     let answer = match Call::read(&shared, &route, request).await {
         Ok(call) => (route.act)(call).await,

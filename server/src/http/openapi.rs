@@ -58,7 +58,8 @@ pub fn document(routes: &[Route]) -> Value {
     })
 }
 
-/// Moves the schema of a result to `schemas` if it has no name yet. That of `countRecords` becomes `CountRecordsResult`.
+/// Moves the schema of a result to `schemas` if it has no name yet. That of `countRecords` becomes
+/// `CountRecordsResult`.
 fn with_named_results(mut route: Route, schemas: &mut Value) -> Route {
     let (first, rest) = route.name.split_at(1);
     let name = format!("{}{rest}Result", first.to_uppercase());

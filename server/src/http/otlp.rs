@@ -1,4 +1,5 @@
-//! Accepts logs and spans of OpenTelemetry. A call of gRPC has one message and one answer, so both protocols are read here.
+//! Accepts logs and spans of OpenTelemetry. A gRPC call has one request and one response, so both protocols are read
+//! here.
 //! `blockdb_otlp` converts and stores the records, and `requests/otlp.rs` converts refusals.
 //!
 //! OTLP has a specification of its own, so these routes are not in the OpenAPI document.
@@ -128,7 +129,7 @@ impl Format {
         Ok(Format { signal, protocol, encoding, compression, keeps_repeats })
     }
 
-    /// Converts a whole body. `take` is called with the size of each decompressed piece.
+    /// Converts a whole body. `take` is called with the size of each decompressed chunk.
     fn read(
         self,
         body: &[u8],

@@ -1,5 +1,5 @@
-//! Rewrites JSON Schemas into the forms that the generators of clients handle correctly. The OpenAPI document passes each
-//! schema through here, so routes and operations need not know these rules.
+//! Rewrites JSON Schemas into the forms that the generators of clients handle correctly. The OpenAPI document passes
+//! each schema through here, so routes and operations need not know these rules.
 
 use serde_json::{Map, Value, json};
 
@@ -68,7 +68,8 @@ fn widen_numbers(schema: &mut Value) {
     }
 }
 
-/// oapi-codegen sends null for a nullable field that the program has not set, unless it has this mark. Null resets a setting.
+/// oapi-codegen sends null for a nullable field that the program has not set, unless it has this mark. Null resets a
+/// setting.
 fn omit_unset_fields(schema: &mut Value) {
     let required = schema["required"].as_array().cloned().unwrap_or_default();
     let Some(Value::Object(fields)) = schema.get_mut("properties") else { return };

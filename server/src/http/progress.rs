@@ -19,7 +19,7 @@ use crate::requests::problem::Problem;
 /// The time between two lines.
 const EVERY: Duration = Duration::from_millis(250);
 
-/// How far a call is. Its threads set this, and never wait for the client.
+/// The progress of a call. Its threads set this, and never wait for the client.
 #[derive(Debug, Default)]
 pub struct Progress {
     /// The completed units. It never decreases, even if threads report out of order.
@@ -29,7 +29,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Notes that `done` of `total` units are complete.
+    /// Records that `done` of `total` units are complete.
     pub fn set(&self, done: u64, total: u64) {
         self.total.store(total, Ordering::Relaxed);
         self.done.fetch_max(done, Ordering::Relaxed);
@@ -41,8 +41,8 @@ impl Progress {
     }
 }
 
-/// Answers with the `progress` of `work`, and then with its result as `report`. An error before the first line is a normal
-/// error response. `work` is dropped if the client disconnects.
+/// Answers with the `progress` of `work`, and then with its result as `report`. An error before the first line is a
+/// normal error response. `work` is dropped if the client disconnects.
 pub async fn lines<T: Serialize + Send + 'static>(
     progress: Arc<Progress>,
     work: impl Future<Output = Result<T>> + Send + 'static,

@@ -24,7 +24,7 @@ macro_rules! on {
 }
 pub(super) use on;
 
-/// A constant, or a text made of the facts about an operation.
+/// A constant, or a text that is built from the specification of an operation.
 pub type Text = Cow<'static, str>;
 
 /// The result of a handler.
@@ -311,8 +311,9 @@ impl Route {
         self
     }
 
-    /// Adds the error codes of writes, for example to a database that is read-only or full. POST and DELETE then refuse
-    /// an `Idempotency-Key` that they do not declare. PUT and PATCH set values, so their repetition changes nothing.
+    /// Adds the error codes of writes, for example to a database that is read-only or full. POST and DELETE then
+    /// refuse an `Idempotency-Key` that they do not declare. PUT and PATCH set values, so their repetition changes
+    /// nothing.
     pub fn writes(mut self) -> Route {
         if matches!(self.method, Method::POST | Method::DELETE) {
             self.instead_of_key =

@@ -1,4 +1,4 @@
-//! Holds the results of operations until all of them are carried out. Only then is it known whether the request succeeds.
+//! Holds the results of operations until all of them are executed. Only then is it known whether the request succeeds.
 //! They can be larger than the memory of the server, so long results are written to a file.
 //! A response whose length must be known first waits here too.
 //! A server with a master key encrypts this file with a key that exists only in memory.
@@ -14,7 +14,7 @@ use tempfile::SpooledTempFile;
 
 use super::stream::TEXT_BYTES_MAX;
 
-/// The text is written and read in pieces of this size.
+/// The text is written and read in chunks of this size.
 const PIECE_BYTES: usize = 256 << 10;
 
 /// A text of any length. A long text is in a file without a name, which the system deletes when it is closed.
@@ -22,11 +22,11 @@ const PIECE_BYTES: usize = 256 << 10;
 pub struct Spool {
     file: SpooledTempFile,
     folder: PathBuf,
-    /// The end of the text, which is shorter than a piece.
+    /// The end of the text, which is shorter than a chunk.
     rest: Vec<u8>,
-    /// The number of pieces in `file`.
+    /// The number of chunks in `file`.
     pieces: u64,
-    /// Encrypts each piece. It is used for this text only, so the number of a piece can be its nonce.
+    /// Encrypts each chunk. It is used for this text only, so the number of a chunk can be its nonce.
     key: Option<LessSafeKey>,
 }
 
@@ -84,7 +84,7 @@ impl Spool {
         Ok(())
     }
 
-    /// Reads the next piece, which has this number.
+    /// Reads the next chunk, which has this number.
     fn read_piece(&mut self, number: u64) -> io::Result<Vec<u8>> {
         let tag_bytes = self.key.as_ref().map_or(0, |key| key.algorithm().tag_len());
         let mut piece = Vec::new();
@@ -97,7 +97,7 @@ impl Spool {
         Ok(piece)
     }
 
-    /// Returns the whole text in pieces.
+    /// Returns the whole text in chunks.
     pub fn into_pieces(mut self) -> Result<impl Iterator<Item = Result<Vec<u8>>>> {
         self.end().map_err(|error| Error::storage("write results", &self.folder, error))?;
         Ok((0..self.pieces).map(move |number| {
@@ -178,14 +178,14 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         for secret in [None, Some([7; 32])] {
             let mut spool = Spool::with_memory(0, folder.path(), secret);
-            // The text ends exactly with its second piece.
+            // The text ends exactly with its second chunk.
             spool.push("personal".repeat(PIECE_BYTES / 4)).unwrap();
             spool.end().unwrap();
             assert!(spool.file.is_rolled() && spool.pieces == 2);
             let mut stored = Vec::new();
             spool.file.read_to_end(&mut stored).unwrap();
             assert_eq!(stored.windows(8).any(|it| it == b"personal"), secret.is_none());
-            // Equal pieces differ, because each has its own nonce.
+            // Equal chunks differ, because each has its own nonce.
             let (first, second) = stored.split_at(stored.len() / 2);
             assert_eq!(first == second, secret.is_none());
         }

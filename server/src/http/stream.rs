@@ -1,7 +1,7 @@
 //! Responses of any length, streamed by `crate::requests::stream`: one JSON text per line, or one long JSON text.
 //!
-//! After an error the connection is closed without the end mark of the body, so that the client knows that the response
-//! is incomplete.
+//! After an error the connection is closed without the end mark of the body, so that the client knows that the
+//! response is incomplete.
 
 use std::io;
 
@@ -19,8 +19,8 @@ use crate::requests::stream::Pieces;
 
 /// Lines are collected up to this size before they are sent.
 pub const PIECE_BYTES: usize = 32 << 10;
-/// A JSON text of this size is streamed. A shorter one is complete before the response begins, so that the client gets a
-/// problem document if an item cannot be read.
+/// A JSON text of this size is streamed. A shorter one is complete before the response begins, so that the client gets
+/// a problem document if an item cannot be read.
 pub const TEXT_BYTES_MAX: usize = 4 << 20;
 
 /// Streams the lines that `open` returns. An error of `open` itself becomes a normal error response.
@@ -42,9 +42,9 @@ where
     Ok(typed(NDJSON, body(pieces)))
 }
 
-/// Sends one JSON text, whose parts `open` returns in order. A long list is never in memory as a whole, because its items
-/// are read while the client receives those before them. If too many streams are open, a long list is refused, but the
-/// results of operations that were carried out wait.
+/// Sends one JSON text, whose parts `open` returns in order. A long list is never in memory as a whole, because its
+/// items are read while the client receives those before them. If too many streams are open, a long list is refused,
+/// but the results of operations that were executed wait.
 pub async fn json<T, I>(
     call: &Call,
     open: impl FnOnce(&App) -> Result<I> + Send + 'static,
@@ -77,7 +77,7 @@ where
     Ok(typed(JSON, body(call.app.stream_at(place, true, produce))))
 }
 
-/// A body that breaks off if a piece cannot be produced.
+/// A body that breaks off if a chunk cannot be produced.
 pub fn body(pieces: impl Stream<Item = Result<Bytes>> + Send + 'static) -> Body {
     let broken_off = |error: Error| {
         match error.code() {

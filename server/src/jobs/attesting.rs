@@ -1,5 +1,5 @@
-//! Lets outsiders attest the logs of one group: witnesses, a place for copies of checkpoints, and a time-stamping authority. The leader
-//! of the group does this.
+//! Lets external parties attest the logs of one group: witnesses, a store for copies of checkpoints, and a
+//! time-stamping authority. The leader of the group does this.
 
 use std::sync::Arc;
 
@@ -15,30 +15,30 @@ use super::standing::Standing;
 use super::timestamping::{self, Timestamping};
 use crate::config::Config;
 
-/// The logs of a group, and how the outsiders answer.
+/// The attestation jobs of one group, with their status. Each status has its own lock.
 #[derive(Debug)]
 pub struct Attesting {
     /// The group, without access checks.
     pub db: Db,
     /// The configuration in force.
     pub config: Arc<ArcSwap<Config>>,
-    /// The configured witnesses, and how they answer.
+    /// The configured witnesses, with the status of each.
     pub witnesses: Arc<Roster>,
-    /// The place for copies of checkpoints, and when it was reached.
+    /// The store for copies of checkpoints, and when it was reached.
     pub published: Arc<Standing<publishing::Findings>>,
     /// Whether the time-stamping authority answers.
     pub timestamping: Standing<timestamping::Findings>,
 }
 
 impl Attesting {
-    /// Begins before anyone was asked.
+    /// Creates the jobs with an empty status.
     pub fn new(db: Db, config: Arc<ArcSwap<Config>>) -> Arc<Self> {
         let witnesses = Arc::default();
         let published = Arc::default();
         Arc::new(Attesting { db, config, witnesses, published, timestamping: Standing::default() })
     }
 
-    /// Asks the outsiders until the future is dropped.
+    /// Runs the three jobs until the future is dropped.
     pub async fn run(self: Arc<Self>) {
         tokio::join!(
             drive::<Cosigning>(&self),

@@ -1,4 +1,4 @@
-//! The loop of each job that asks outsiders: it follows the settings, and lets the job work while this node leads.
+//! The loop of each attestation job. It applies changed settings, and lets the job work while this node leads.
 
 use std::time::Duration;
 
@@ -19,23 +19,24 @@ pub trait Job: Sized + Send {
     /// Selects its section.
     fn settings(config: &Config) -> &Self::Settings;
 
-    /// Forgets the findings about earlier settings. Returns `None` if the job is turned off or cannot run.
+    /// Starts the job, and clears the status of earlier settings. Returns `None` if the job is turned off or cannot
+    /// run.
     fn start(group: &Attesting, settings: &Self::Settings) -> Option<Self>;
 
-    /// The time until its next turn.
+    /// The time until its next tick.
     fn until_next_turn(&self) -> Duration {
         beat::until_next(LOOK)
     }
 
-    /// Begins a turn, on every node. Returns false to skip the rest of it.
+    /// Begins a tick, on every node. Returns false to skip the rest of it.
     fn prepare(&mut self, _group: &Attesting) -> bool {
         true
     }
 
-    /// The turn of the leader: asks the outsiders about the checkpoints that are due.
+    /// Runs on the leader, and sends the checkpoints that are due to the external service.
     fn ask(&mut self, group: &Attesting) -> impl Future<Output = ()> + Send;
 
-    /// The turn of a follower. The leader asks and reports failures, so this node must not report old ones.
+    /// Runs on a follower. Only the leader sends requests and reports failures, so this node must clear its old ones.
     fn stand_by(&mut self, group: &Attesting);
 }
 

@@ -1,9 +1,10 @@
 //! Work that the server does without a request.
 //!
-//! `backups` follows a schedule, and `following` a PostgreSQL database. Three jobs ask outsiders to attest the logs: `cosigning` (witnesses), `publishing` (a
-//! place for copies of checkpoints) and `timestamping` (an authority). `driver` runs each of the three, `standing`
-//! records how an outsider answers, and `attesting` combines them for one group. `unusual` learns the usual activity.
-//! `protections` gives each node the settings of the jobs that its database requires.
+//! `backups` follows a schedule, and `cdc` a PostgreSQL database. Three jobs let external parties attest the logs:
+//! `cosigning` (witnesses), `publishing` (a store for copies of checkpoints) and `timestamping` (an authority).
+//! `driver` runs each of the three, `status` records how a party responds, and `attestation` combines them for one
+//! group. `anomalies` detects unusual activity. `protections` gives each node the settings of the jobs that its
+//! database requires.
 
 pub(crate) mod attesting;
 pub mod backups;

@@ -1,4 +1,5 @@
-//! How one outsider answers: counts for the metrics, the pause after failures, and the findings for the alert.
+//! The status of one external attester: counts for the metrics, the backoff after failures, and the progress for the
+//! alert.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -7,8 +8,8 @@ use std::time::Duration;
 use blockdb::hosting::system::Backoff;
 use tokio::time::Instant;
 
-/// The standing of a witness, a place for copies, or a time-stamping authority. Each job has its own findings `F`, and
-/// adds the methods that record and report them.
+/// The status of a witness, a store for copies, or a time-stamping authority. Each job has its own type `F` for its
+/// progress, and adds the methods that record and report it.
 #[derive(Debug, Default)]
 pub struct Standing<F> {
     /// The checkpoints that were attested since the start. `reset` keeps this count.
@@ -17,11 +18,11 @@ pub struct Standing<F> {
     failures: AtomicU64,
     /// The last backoff. It stays after it has expired, because the next one is computed from it.
     pause: Mutex<Option<Pause>>,
-    /// The tasks of the job write them, and the alert reads them.
+    /// The tasks of the job write it, and the alert reads it.
     findings: Mutex<F>,
 }
 
-/// An outsider that has failed gets no requests before `until`.
+/// An attester that has failed gets no requests before `until`.
 #[derive(Clone, Copy, Debug)]
 struct Pause {
     /// The earliest time of the next request.
@@ -31,17 +32,17 @@ struct Pause {
 }
 
 impl<F> Standing<F> {
-    /// Checkpoints that the outsider has attested since the start.
+    /// Checkpoints that were attested since the start.
     pub fn successes(&self) -> u64 {
         self.successes.load(Ordering::Relaxed)
     }
 
-    /// Refusals and missing answers since the start.
+    /// Refusals and missing responses since the start.
     pub fn failures(&self) -> u64 {
         self.failures.load(Ordering::Relaxed)
     }
 
-    /// Whether the outsider has failed, and gets no requests yet.
+    /// Whether the attester has failed, and gets no requests yet.
     pub fn is_paused(&self, now: Instant) -> bool {
         lock(&self.pause).is_some_and(|pause| now < pause.until)
     }
@@ -58,7 +59,8 @@ impl<F> Standing<F> {
         self.failures.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Begins the next of `pauses`. A failure during a pause does not extend it, because that request began earlier.
+    /// Begins the next pause of `backoff`. A failure during a pause does not extend it, because that request began
+    /// earlier.
     pub(super) fn pause(&self, pauses: Backoff, now: Instant) {
         let mut pause = lock(&self.pause);
         if pause.is_none_or(|pause| pause.until <= now) {
@@ -72,7 +74,7 @@ impl<F> Standing<F> {
         *lock(&self.pause) = None;
     }
 
-    /// Replaces the findings and ends the pause. The counts remain, because metrics must not decrease.
+    /// Replaces the progress and ends the pause. The counts remain, because metrics must not decrease.
     pub(super) fn reset(&self, findings: F) {
         *self.findings() = findings;
         self.resume();

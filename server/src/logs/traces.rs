@@ -1,5 +1,6 @@
-//! Spans as OpenTelemetry traces, by OTLP over gRPC. A thread sends them in batches. If the collector cannot be reached,
-//! the traces are lost and requests are served as usual. A request with `traceparent` continues the trace of its caller.
+//! Spans as OpenTelemetry traces, by OTLP over gRPC. A thread sends them in batches. If the collector cannot be
+//! reached, the traces are lost and requests are served as usual. A request with `traceparent` continues the trace of
+//! its caller.
 
 use axum::http::{HeaderMap, HeaderName};
 use blockdb::{Error, Result};
@@ -41,7 +42,7 @@ impl Extractor for Headers<'_> {
 pub struct Traces(SdkTracerProvider);
 
 impl Traces {
-    /// Sends to the collector at `endpoint`. Belongs into a runtime, which carries the connection.
+    /// Sends to the collector at `endpoint`. The caller must be inside a tokio runtime, which runs the connection.
     pub fn start(endpoint: &str) -> Result<Traces> {
         let refuse = |error| Error::invalid(format!("log.traces {endpoint:?}: {error}"));
         let exporter = SpanExporter::builder().with_tonic().with_endpoint(endpoint);

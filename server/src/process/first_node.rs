@@ -1,5 +1,5 @@
-//! Makes a single server the first node of a cluster. A running server holds the lock of its database, so `blockdb cluster invite`
-//! asks it with a file next to its settings.
+//! Makes a single server the first node of a cluster. A running server holds the lock of its database, so
+//! `blockdb cluster invite` asks it with a file next to its settings.
 
 use std::path::{Path, PathBuf};
 

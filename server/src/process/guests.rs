@@ -1,6 +1,6 @@
-//! Serves a database that this process has open to other processes that use its folder (`core/src/database/guests.rs`). They
-//! use gRPC, and connect through a Unix socket, or on Windows through a port of this machine. This server has no settings, no
-//! health checks, and no access control of its own.
+//! Serves a database that this process has open to other processes that use its folder
+//! (`core/src/database/guests.rs`). They use gRPC, and connect through a Unix socket, or on Windows through a port of
+//! this machine. This server has no settings, no health checks, and no access control of its own.
 
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -29,13 +29,13 @@ use crate::transport::tls::Tls;
 
 /// How long running calls may continue when this process closes the database. Other processes cannot use it meanwhile.
 const ENDS_WITHIN: Duration = Duration::from_millis(500);
-/// The same for a command. It ends at any moment, and nobody waits to start it again, so an export of another command may
-/// finish.
+/// The same for a command. It ends at any moment, and nobody waits to start it again, so an export of another command
+/// may finish.
 const COMMAND_ENDS_WITHIN: Duration = Duration::from_secs(30);
 /// A process may read a result as slowly as from its own database.
 const IDLE_MS_MAX: u32 = 24 * 3600 * 1000;
 
-/// Starts servers for guests.
+/// Starts servers for local clients.
 #[derive(Debug)]
 pub struct Guests;
 
@@ -100,7 +100,7 @@ impl GuestServer for Guests {
 /// A running server. Dropping it stops the server.
 #[derive(Debug)]
 struct Serving {
-    /// `drop` takes it, as the connections.
+    /// `drop` takes the runtime and `connections`.
     runtime: Option<Runtime>,
     running: Arc<Running>,
     connections: Option<Task<()>>,
@@ -114,7 +114,7 @@ impl Drop for Serving {
         else {
             return;
         };
-        // Guests repeat the calls that end here. The next owner recognises those that were executed.
+        // Local clients repeat the calls that end here. The next owner recognises those that were executed.
         self.running.enter(Phase::Ending);
         self.running.database().end_waits();
         let running = self.running.clone();
@@ -127,8 +127,8 @@ impl Drop for Serving {
                 let _ = connections.await;
             }
         });
-        // Nothing is sent. The channel closes when the connections are closed. This thread may belong to another runtime, so
-        // it cannot wait for a future.
+        // Nothing is sent. The channel closes when the connections are closed. This thread may belong to another
+        // runtime, so it cannot wait for a future.
         let _ = end.recv();
         // Calls that have lost their connection fail from now on. Closing a lent handle cannot fail.
         let _ = self.running.app.db.close();

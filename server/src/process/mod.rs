@@ -42,8 +42,8 @@ const LOOK_AT_FILE: Duration = Duration::from_secs(3);
 enum Ended {
     /// A signal asked the process to end.
     Asked,
-    /// The node must copy the data of another one: it lacks log entries that the leader has deleted, or it is a light node
-    /// that is to vote.
+    /// The node must copy the data of another one: it lacks log entries that the leader has deleted, or it is a light
+    /// node that is to vote.
     CopyWanted(Option<MissingEntries>),
     /// The single server is to become the first node of a cluster.
     FirstNode(NodeAddresses),
@@ -66,8 +66,8 @@ pub struct NodeFolder {
     pub wants_administrator: bool,
 }
 
-/// Serves `db` until a signal or a failure ends the process. `config` must come from `sources`. If the server becomes a node of
-/// a cluster, `options` open its folder again.
+/// Serves `db` until a signal or a failure ends the process. `config` must come from `sources`. If the server becomes
+/// a node of a cluster, `options` open its folder again.
 pub fn run(db: Db, options: Options, sources: &Sources, config: Config) -> Result<()> {
     on_runtime(&config.log.clone(), async |logs| {
         let mut signals = Signals::new()?;
@@ -218,7 +218,8 @@ async fn copy(
     Ok(copied)
 }
 
-/// Waits for the result of `task`, which may take hours. Returns `None` if a signal asks the process to end before that.
+/// Waits for the result of `task`, which may take hours. Returns `None` if a signal asks the process to end before
+/// that.
 async fn unless_asked_to_end<T: 'static>(
     signals: &mut Signals,
     task: Task<Result<T>>,

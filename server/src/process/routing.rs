@@ -1,5 +1,5 @@
-//! Passes each request of a server to its service: those with a gRPC content type to gRPC, and all others to HTTP. Before that,
-//! it checks the database and the token of the request, and in a cluster lets the right node answer.
+//! Passes each request of a server to its service: those with a gRPC content type to gRPC, and all others to HTTP.
+//! Before that, it checks the database and the token of the request, and in a cluster lets the right node answer.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -31,8 +31,8 @@ const LEADER_WITHIN: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct Routing {
     dispatcher: Arc<Dispatcher>,
-    /// Passes requests to `dispatcher`, and completes the responses with their length and the headers for CORS. gRPC needs
-    /// neither.
+    /// Passes requests to `dispatcher`, and completes the responses with their length and the headers for CORS. gRPC
+    /// needs neither.
     http: Router,
 }
 
@@ -170,8 +170,8 @@ impl Dispatcher {
     }
 }
 
-/// Waits until the server has stopped for so long that the leader does not answer a forwarded request soon. It may wait
-/// for a lock.
+/// Waits until the server is shutting down, and the grace period for a forwarded request has passed. The leader may
+/// take much longer, because the request may wait for a lock.
 async fn stopping(running: &Running, groups: &Groups) -> Error {
     running.reached(Phase::Ending).await;
     sleep(LEADER_WITHIN).await;

@@ -44,8 +44,8 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts to serve `db`. Settings that affect how a database is opened have no effect here. If `db` was opened as a
-    /// node of a cluster, the node is started first.
+    /// Starts to serve `db`. Settings that affect how a database is opened have no effect here. If `db` was opened as
+    /// a node of a cluster, the node is started first.
     pub async fn start(db: Db, config: Config) -> Result<Server> {
         let server = Server::start_if_current(db, config).await?;
         server.map_err(|_| {
@@ -54,8 +54,8 @@ impl Server {
         })
     }
 
-    /// Like [`Server::start`]. But if the node must first copy the data of another one, closes `db`, and the inner result
-    /// is the entries that the node lacks.
+    /// Like [`Server::start`]. But if the node must first copy the data of another one, closes `db`, and the inner
+    /// result is the entries that the node lacks.
     pub async fn start_if_current(
         db: Db,
         config: Config,

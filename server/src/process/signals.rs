@@ -1,5 +1,6 @@
-//! Signals of the operating system: SIGTERM, SIGINT and Ctrl-C end the process, SIGHUP reloads the configuration. On Windows,
-//! Ctrl-Break, a closed console, a shutdown and the service manager end it too, and no signal reloads the configuration.
+//! Signals of the operating system: SIGTERM, SIGINT and Ctrl-C end the process, SIGHUP reloads the configuration. On
+//! Windows, Ctrl-Break, a closed console, a shutdown and the service manager end it too, and no signal reloads the
+//! configuration.
 
 #[cfg(windows)]
 use std::time::Duration;
@@ -11,7 +12,7 @@ use tokio::{sync::Notify, time::Instant};
 /// What a signal asks the process to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Asked {
-    /// End.
+    /// Shut down.
     End,
     /// Read the configuration again.
     #[cfg_attr(not(unix), expect(dead_code, reason = "only Unix has a signal for this"))]

@@ -1,5 +1,5 @@
-//! The server's side of call streams, whose protocol is in `blockdb::api::remote::call_stream`. Each message of a stream passes
-//! [`Front`] as a request of its own. So opening a stream needs no checks, and gives no rights.
+//! The server's side of call streams, whose protocol is in `blockdb::api::remote::call_stream`. Each message of a
+//! stream passes [`Front`] as a request of its own. So opening a stream needs no checks, and gives no rights.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -79,11 +79,12 @@ impl CallStreams {
         has_room && !headers.contains_key(FORWARDED) && !headers.contains_key(FORWARDED_FOR)
     }
 
-    /// Returns the response whose body executes the calls. If the client resets the stream, this body is dropped, and with it the
-    /// call in progress.
+    /// Returns the response whose body executes the calls. If the client resets the stream, this body is dropped, and
+    /// with it the call in progress.
     fn accept(&self, request: Request<Body>, busy: &Busy) -> Response<Body> {
         let (head, body) = request.into_parts();
-        // Between two calls the connection is idle. The stream must end before the connection is closed for this reason.
+        // Between two calls the connection is idle. The stream must end before the connection is closed for this
+        // reason.
         let lifetime = LIFETIME.min(ms(self.running().config.load().limits.idle_ms) / 2);
         let calls = Box::new(ServedStream {
             front: self.front.clone(),

@@ -1,5 +1,5 @@
-//! Runs calls of the database. They block on locks and disks, so they run on threads for blocking work, except for reads
-//! of a few records that are in memory. `sharing` decides which calls may run.
+//! Runs calls of the database. They block on locks and disks, so they run on threads for blocking work, except for
+//! reads of a few records that are in memory. `admission` decides which calls may run.
 
 use std::path::Path;
 
@@ -34,8 +34,9 @@ impl App {
         self.shares.load().of(self.tenant())
     }
 
-    /// Runs `act` on a blocking thread. Fails with `rate_limited` if too many calls are waiting. If the client
-    /// disconnects, long reads in `act` fail, and so do waits for locks and writes that have no locks yet. Other writes run to their end.
+    /// Runs `work` on a blocking thread. Fails with `rate_limited` if too many calls are waiting. If the client
+    /// disconnects, long reads in `work` fail, and so do waits for locks and writes that have no locks yet. Other
+    /// writes run to their end.
     pub async fn call<T: Send + 'static>(
         &self,
         act: impl FnOnce(&App) -> Result<T> + Send + 'static,
@@ -66,7 +67,8 @@ impl App {
         self.finish(self.begin(shares.of(None), place, None, true, act)).await
     }
 
-    /// Starts `act` on a blocking thread. `place` is released at its end.
+    /// Starts `work` on a blocking thread. `slot` is held until its end. `permit` is returned earlier if the call
+    /// waits or takes long.
     pub fn begin<T: Send + 'static>(
         &self,
         share: Share,
@@ -108,9 +110,9 @@ impl App {
         Ok((share, place))
     }
 
-    /// Reads a few records of `collection` with `act` on the current thread, because switching threads would cost more
-    /// than the read. Uses [`App::call`] instead if too many calls are running, if the read needs the disk, or if it is
-    /// recorded in the audit log.
+    /// Reads a few records of `collection` with `work` on the current thread, because switching threads would cost
+    /// more than the read. Uses [`App::call`] instead if too many calls are running, if the read needs the disk, or if
+    /// it is recorded in the audit log.
     pub async fn look<T: Send + 'static>(
         &self,
         collection: &str,
@@ -119,7 +121,7 @@ impl App {
         if let Some(found) = self.try_look(collection, &act) { found } else { self.call(act).await }
     }
 
-    /// Like [`App::look`], but returns `None` if `act` needs another thread.
+    /// Like [`App::look`], but returns `None` if `work` needs another thread.
     pub fn try_look<T>(&self, name: &str, act: impl Fn(&App) -> Result<T>) -> Option<Result<T>> {
         if !self.reads_quietly(name) {
             return None;
@@ -132,15 +134,15 @@ impl App {
         supervision::attempt(|| act(self))
     }
 
-    /// Runs `act`, which reads a feed. It waits for a permit however many calls are waiting, because the number of feeds
-    /// is limited.
+    /// Runs `work`, which reads a feed. It waits for a permit however many calls are waiting, because the number of
+    /// feeds is limited.
     pub async fn read_feed<T: Send + 'static>(
         &self,
         act: impl FnOnce(&App) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let share = self.share();
         let permit = share.take(Use::Call).await?;
-        // With a place in the queue, a long read returns its permit like other calls.
+        // With a slot in the queue, a long read returns its permit like other calls.
         let (place, permit) = match share.try_take(Use::Queue, 1) {
             Some(place) => (place, Some(permit)),
             None => (permit, None),
@@ -161,7 +163,7 @@ impl App {
         done.unwrap_or_else(|ended| std::panic::resume_unwind(ended.into_panic()))
     }
 
-    /// Runs `act`, which takes long without reading or writing records, such as parsing a large body.
+    /// Runs `work`, which takes long without reading or writing records, such as parsing a large body.
     pub async fn compute<T: Send + 'static>(&self, act: impl FnOnce() -> T + Send + 'static) -> T {
         let turn = self.share().take_turn(true).await;
         let compute = move || {
@@ -187,9 +189,9 @@ impl App {
         })
     }
 
-    /// Backs up to a folder on the server, or to `backup.place` if `folder` is empty. The path must be absolute, because
-    /// clients do not know the server's working directory. The backup continues if the client disconnects, because the next
-    /// one would have to begin again.
+    /// Backs up to a folder on the server, or to `backup.place` if `folder` is empty. The path must be absolute,
+    /// because clients do not know the server's working directory. The backup continues if the client disconnects,
+    /// because the next one would have to begin again.
     pub async fn backup(&self, folder: String) -> Result<BackupReport> {
         self.backups.await_settings().await;
         // A backup with the usual rule would delete states that `backup.keep_daily` and the others include.

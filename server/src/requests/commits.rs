@@ -54,7 +54,8 @@ impl Commits {
         Ok(listener)
     }
 
-    /// Waits for a commit after the one with the number `seen`, for a limited time. Returns the number of the newest one.
+    /// Waits for a commit after the one with the number `seen`, for a limited time. Returns the number of the newest
+    /// one.
     #[allow(clippy::disallowed_methods)] // Servers use the real clock.
     fn next(&self, seen: u64) -> u64 {
         let Some(signal) = &self.signal else {

@@ -1,5 +1,5 @@
-//! Cursors of lists that are ordered by name. A cursor contains the name of the last item, so the server stores nothing
-//! between two parts of a list.
+//! Cursors of lists that are ordered by name. A cursor contains the name of the last item, so the server stores
+//! nothing between two parts of a list.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

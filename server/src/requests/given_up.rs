@@ -1,4 +1,4 @@
-//! Writes that their clients have given up. They must not take effect after a later call of their client.
+//! Writes that their clients have cancelled. They must not take effect after a later call of their client.
 //! `blockdb::api::remote::lanes` describes how clients name them.
 
 use std::collections::HashMap;
@@ -8,13 +8,14 @@ use blockdb::{Code, Error, Result};
 
 use crate::app::App;
 
-/// Beyond this number of clients and bounds together, all are forgotten. The next call of a client names its own again.
+/// Beyond this number of clients and bounds together, all are forgotten. The next call of a client names its own
+/// again.
 const ENTRIES_MAX: usize = 1 << 18;
 
-/// The name of a caller and the id of its client. So no caller can give up the writes of another one.
+/// The name of a caller and the id of its client. So no caller can cancel the writes of another one.
 type Client = (Option<Arc<str>>, u128);
 
-/// For each client the bounds of the ranges that it has given up, and the number of all bounds.
+/// The cancelled writes of all clients.
 #[derive(Debug, Default)]
 pub struct Refused(Mutex<(HashMap<Client, Vec<u64>>, usize)>);
 
@@ -23,7 +24,7 @@ pub struct Refused(Mutex<(HashMap<Client, Vec<u64>>, usize)>);
 pub struct Write(Arc<Refused>, Client, u64);
 
 impl Write {
-    /// Fails if its client has given it up.
+    /// Fails if its client has cancelled it.
     pub fn check(&self) -> Result<()> {
         let Write(refused, client, number) = self;
         let known = refused.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -39,7 +40,7 @@ impl App {
         (self.caller.as_ref().map(|caller| caller.guard.principal.name.clone()), id)
     }
 
-    /// Notes the ranges that a call names. Calls can arrive in any order, but a later one never names fewer writes.
+    /// Records the ranges that a call names. Calls can arrive in any order, but a later one never names fewer writes.
     pub(crate) fn note_given_up(&self, client: u128, bounds: Vec<u64>) {
         let count = |all: &[u64]| all.chunks_exact(2).map(|it| it[1] - it[0]).sum::<u64>();
         let mut known = self.refused.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -54,7 +55,8 @@ impl App {
         }
     }
 
-    /// Notes a write of the current request, which checks it again when it holds its locks. Fails if it was given up.
+    /// Registers a write of the current request, which checks it again when it holds its locks. Fails if it was
+    /// cancelled.
     pub(crate) fn begin_write(&self, client: u128, number: u64) -> Result<()> {
         let write = Write(self.refused.clone(), self.client(client), number);
         write.check()?;

@@ -1,5 +1,5 @@
-//! Refuses requests that are meant for another database, and tells clients the id of this one. So a client notices that
-//! its addresses belong to different databases before it writes anything (`blockdb::api::remote::identity`).
+//! Refuses requests that are meant for another database, and tells clients the id of this one. So a client notices
+//! that its addresses belong to different databases before it writes anything (`blockdb::api::remote::identity`).
 
 use axum::body::Body;
 use axum::http::{HeaderName, HeaderValue, Request, Response};

@@ -1,5 +1,5 @@
-//! The import that HTTP and gRPC share. A protocol only decodes items. This module decides when batches end, which items
-//! are skipped, and how errors are reported.
+//! The import that HTTP and gRPC share. A protocol only decodes items. This module decides when batches end, which
+//! items are skipped, and how errors are reported.
 //!
 //! An item that cannot be decoded is passed to the engine as an item that the engine refuses. So the rule for refused
 //! items also decides what happens to its batch. Afterwards, the real error replaces that of the engine.
@@ -18,8 +18,8 @@ const FAULTS_MAX: usize = 100;
 
 /// Decodes the items of a request.
 pub trait Decoder {
-    /// Returns the next element, or `None` at the end. An error ends the import. `patience` returns how long the decoder may
-    /// wait for the client before it must return a pause.
+    /// Returns the next element, or `None` at the end. An error ends the import. `patience` returns how long the
+    /// decoder may wait for the client before it must return a pause.
     fn decode(&mut self, patience: impl Fn() -> Option<Duration>) -> Result<Option<Decoded>>;
 }
 
@@ -33,9 +33,11 @@ pub enum Decoded {
 
 /// The options of an import.
 pub struct Import {
+    /// The name of the collection that gets the items.
     pub collection: String,
     /// The batch size, if the client has chosen one.
     pub batch: Option<usize>,
+    /// Which refused items are skipped instead of ending the import.
     pub skipping: Skipping,
 }
 

@@ -1,7 +1,8 @@
 //! Commits single inserts of many clients together, across all collections. The thread of the connection decodes and
-//! validates an insert. It then waits in a queue and blocks no thread. One thread commits all waiting inserts, together with the
-//! other writes that wait, so the cost of each falls as the number of clients grows. An insert that would have to wait for a
-//! lock or for background work returns to its caller. `docs/internals/decisions/server.md` gives the reasons.
+//! validates an insert. It then waits in a queue and blocks no thread. One thread commits all waiting inserts,
+//! together with the other writes that wait, so the cost of each falls as the number of clients grows. An insert that
+//! would have to wait for a lock or for background work returns to its caller. `docs/internals/decisions/server.md`
+//! gives the reasons.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -117,10 +118,10 @@ impl Inserts {
         queue.served
     }
 
-    /// Carries out inserts until the queue is empty.
+    /// Executes inserts until the queue is empty.
     fn serve(&self, database: &Arc<Database>) {
         while self.keep_serving() {
-            // After a panic, clients without an answer see that their channel is closed.
+            // After a panic, clients without a response see that their channel is closed.
             let _ = catch_unwind(AssertUnwindSafe(|| self.commit_batches(database)));
         }
     }
@@ -139,7 +140,8 @@ impl Inserts {
             if inserter.is_awaited() {
                 return;
             }
-            // The clients of this batch have just been answered. A lone one would only wait for itself.
+            // The clients of this batch have just got their results, so wait briefly for their next inserts. A single
+            // client would only wait for itself.
             if calls > 1 {
                 let now_us = || Hosted(database).host().clock.monotonic_us();
                 supervision::gather(calls, calls, now_us, || self.0.lock().waiting.len());
@@ -148,7 +150,7 @@ impl Inserts {
     }
 }
 
-/// Carries out a batch and answers its clients.
+/// Executes a batch and answers its clients.
 fn carry_out(inserter: &mut Inserter<'_>, mut batch: Vec<Waiting>) {
     let counts: Vec<usize> = batch.iter().map(|call| call.parts.len()).collect();
     let mut parts = Vec::with_capacity(batch.len());
@@ -163,15 +165,15 @@ fn carry_out(inserter: &mut Inserter<'_>, mut batch: Vec<Waiting>) {
     let send = move || {
         let mut results = results.into_iter();
         for (Waiting { answer, place, .. }, count) in batch.into_iter().zip(counts) {
-            // The caller needs a place for each insert that it has to execute alone.
+            // The caller needs a slot in the queue for each insert that it has to execute alone.
             drop(place);
             // Sending fails only if the client has disconnected.
             let _ =
                 answer.send(Answer { results: results.by_ref().take(count).collect(), written });
         }
     };
-    // Several answers are sent by a task, so that this thread wakes one thread and not one for each call. A task wakes the
-    // other tasks of the runtime almost without system calls.
+    // Several responses are sent by a task, so that this thread wakes one thread and not one for each call. A task
+    // wakes the other tasks of the runtime almost without system calls.
     match is_lone {
         true => send(),
         false => drop(spawn(async move { send() })),
@@ -179,8 +181,8 @@ fn carry_out(inserter: &mut Inserter<'_>, mut batch: Vec<Waiting>) {
 }
 
 impl App {
-    /// Executes the inserts of a call, in one batch with those of concurrent calls. Returns the results for each collection,
-    /// or the reason why the caller may not write there. `rate_limited` if too many calls are waiting.
+    /// Executes the inserts of a call, in one batch with those of concurrent calls. Returns the results for each
+    /// collection, or the reason why the caller may not write there. `rate_limited` if too many calls are waiting.
     pub async fn insert_each(&self, sent: Vec<Sent>) -> Result<Vec<Result<Vec<Each>>>> {
         let mut names = Vec::with_capacity(sent.len());
         let mut allowed = Vec::with_capacity(sent.len());
@@ -208,7 +210,8 @@ impl App {
         let check = |app: &App, name: &str| {
             app.reach_to_write("insert", Needs::One(Permission::Write), name).map(drop)
         };
-        // A refusal is recorded in the audit log, and the data of a tenant is counted every second. Both may need the disk.
+        // A refusal is recorded in the audit log, and the data of a tenant is counted every second. Both may need the
+        // disk.
         if let Some(checked) = supervision::attempt(|| check(self, collection)) {
             return checked;
         }
@@ -256,8 +259,8 @@ impl App {
         sent.into_iter().map(part).collect()
     }
 
-    /// Inserts the record that `read` decodes from `bytes` bytes, in one batch with concurrent inserts. `rate_limited` if
-    /// too many calls are waiting.
+    /// Inserts the record that `read` decodes from `bytes` bytes, in one batch with concurrent inserts. `rate_limited`
+    /// if too many calls are waiting.
     pub async fn insert(
         &self,
         collection: String,

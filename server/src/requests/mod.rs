@@ -1,10 +1,10 @@
 //! What happens to a request between its connection and the engine, for HTTP and gRPC alike.
 //!
-//! `front` applies limits and records the outcome, `identity` and `access` decide whether the request is served, and
-//! `sharing` and `calls` give it a thread. `inserts`, `transactions`, `commits`, `stream` and `cursors` have the state that
-//! outlasts one call of the engine. `agreed` and `forwarded` have the facts that a node of a cluster keeps with a request.
-//! `traffic` counts requests per token and collection. `import` inserts the items of a stream. `call_streams` unpacks the
-//! calls that share one.
+//! `middleware` applies limits and records the outcome, `database_id` and `access` decide whether the request is
+//! served, and `admission` and `calls` give it a thread. `insert_queue`, `transactions`, `commit_notifier`, `stream`
+//! and `cursors` have the state that outlasts one call of the engine. `last_write` and `forwarded` have the data that
+//! a node of a cluster keeps with a request. `traffic` counts requests per token and collection. `import` inserts the
+//! items of a stream. `call_streams` unpacks the calls that share a stream.
 
 pub mod access;
 pub(crate) mod agreed;

@@ -1,7 +1,9 @@
-//! Recognises the requests of OpenTelemetry exporters, chooses their collection, and converts refusals to the form of OTLP.
+//! Recognises the requests of OpenTelemetry exporters, chooses their collection, and converts refusals to the form of
+//! OTLP.
 //!
-//! An exporter drops its records after every status that OTLP does not list as retryable. Any part of the server can refuse a
-//! request, so [`Export::finish`] converts the final response (OTLP specification, "Failures" and "Throttling").
+//! An exporter drops its records after every status that OTLP does not list as retryable. Any part of the server can
+//! refuse a request, so [`Export::finish`] converts the final response (OTLP specification, "Failures" and
+//! "Throttling").
 
 use std::time::Duration;
 
@@ -130,7 +132,8 @@ fn grpc_status(error: &Error) -> Status {
     if error.retryable() {
         details.set_retry_info(Some(RETRY_DELAY));
     }
-    // Exporters would repeat a request after these two codes. Without `RetryInfo`, they do not after their replacements.
+    // Exporters would repeat a request after these two codes. Without `RetryInfo`, they do not after their
+    // replacements.
     let code = match usual.code() {
         tonic::Code::OutOfRange => tonic::Code::ResourceExhausted,
         tonic::Code::DataLoss => tonic::Code::Internal,

@@ -25,8 +25,8 @@ pub struct Problem {
 
 impl From<Error> for Problem {
     fn from(error: Error) -> Self {
-        // Codes without a status concern handles of a database, which clients do not have. For a client the database is
-        // unavailable.
+        // Codes without a status concern handles of a database, which clients do not have. For a client the database
+        // is unavailable.
         let known = StatusCode::from_u16(error.code().http_status());
         match known {
             // The draft about Idempotency-Key demands this status.

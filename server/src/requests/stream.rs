@@ -1,10 +1,10 @@
-//! Streams long answers. A producer reads from the database and stays a few pieces ahead of the client.
+//! Streams long responses. A producer reads from the database and stays a few chunks ahead of the client.
 //!
-//! A stream without an error at its end is complete. If its producer fails, panics or gives up the client, the last
+//! A stream without an error at its end is complete. If its producer fails, panics or drops the client, the last
 //! item is an error, and the protocol reports that to the client. HTTP/1.1 omits the last chunk, HTTP/2 resets the
 //! stream, and gRPC sends a status.
 //!
-//! The server gives up a client that reads nothing for `limits.idle_ms`, so that a stalled client does not hold a
+//! The server drops a client that reads nothing for `limits.idle_ms`, so that a stalled client does not hold a
 //! snapshot, a thread and memory for ever.
 
 use std::future;
@@ -25,7 +25,7 @@ use crate::requests::sharing::Permit;
 use crate::running::ms;
 use crate::tasks::Task;
 
-/// Pieces that are buffered for the client.
+/// Chunks that are buffered for the client.
 const PIECES_AHEAD: usize = 4;
 
 /// The sending end of a stream.
@@ -35,20 +35,20 @@ pub struct Pieces<T> {
     sender: mpsc::Sender<T>,
     /// How long the client may read nothing.
     idle_max: Duration,
-    /// Set when a piece was not sent. No later piece is sent then, because the client would not notice the gap.
+    /// Set when a chunk was not sent. No later chunk is sent then, because the client would not notice the gap.
     has_gap: AtomicBool,
 }
 
 impl<T: Send + 'static> Pieces<T> {
-    /// Creates a stream for the current request, which buffers up to `ahead_max` pieces for the client.
+    /// Creates a stream for the current request, which buffers up to `ahead_max` chunks for the client.
     pub fn channel(ahead_max: usize) -> (Pieces<T>, mpsc::Receiver<T>) {
         let (sender, receiver) = mpsc::channel(ahead_max);
         let idle_max = ms(limits::current().idle_ms);
         (Pieces { sender, idle_max, has_gap: AtomicBool::new(false) }, receiver)
     }
 
-    /// Sends a piece, and waits while the buffer is full. Fails if the client has disconnected, and with `rate_limited`
-    /// if it reads nothing. The producer must return this error.
+    /// Sends a chunk, and waits while the buffer is full. Fails if the client has disconnected, and with
+    /// `rate_limited` if it reads nothing. The producer must return this error.
     pub async fn send(&self, piece: T) -> Result<()> {
         if self.has_gap.load(Ordering::Relaxed) {
             return Err(self.unread());
@@ -98,7 +98,7 @@ impl<T: Send + 'static> Pieces<T> {
     }
 }
 
-/// Returns the pieces that `producing` sends to `receiver`, and then its error, if it fails or panics.
+/// Returns the chunks that `producing` sends to `receiver`, and then its error, if it fails or panics.
 pub fn with_outcome<T: Send + 'static>(
     app: &App,
     receiver: mpsc::Receiver<T>,
@@ -114,7 +114,7 @@ pub fn with_outcome<T: Send + 'static>(
 }
 
 impl App {
-    /// Runs `produce` on a thread for blocking work and returns its pieces as a stream. If `produce` fails, the error
+    /// Runs `produce` on a thread for blocking work and returns its chunks as a stream. If `produce` fails, the error
     /// is the last item. `rate_limited` if too many streams are open.
     pub async fn stream<T: Send + 'static>(
         &self,
@@ -123,8 +123,8 @@ impl App {
         Ok(self.stream_at(self.place_for_stream()?, true, produce))
     }
 
-    /// [`App::stream`] with a permit that the caller has taken. Without `ends_with_client`, `produce` runs to its end if
-    /// the client disconnects.
+    /// [`App::stream`] with a permit that the caller has taken. Without `ends_with_client`, `produce` runs to its end
+    /// if the client disconnects.
     pub fn stream_at<T: Send + 'static>(
         &self,
         place: Permit,

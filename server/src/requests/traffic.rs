@@ -1,5 +1,5 @@
-//! Counts the requests of each token and collection, for the alert `unusual`. A request costs at most two lookups and a few
-//! atomic additions. `jobs/unusual` takes the counts every five minutes.
+//! Counts the requests of each token and collection, for the alert `unusual`. A request costs at most two lookups and
+//! a few atomic additions. `jobs/unusual` takes the counts every five minutes.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::AtomicU64;
@@ -46,6 +46,7 @@ impl Tally {
     }
 }
 
+/// The counters of tokens or of collections. The write lock is only needed to add or remove a name.
 #[derive(Debug, Default)]
 struct Tallies(RwLock<HashMap<String, Arc<Tally>>>);
 
@@ -66,7 +67,7 @@ impl Tallies {
 
     fn set(&self, names: HashSet<&String>) {
         let mut tallies = self.0.write().unwrap_or_else(PoisonError::into_inner);
-        // A request that still runs, such as a feed, continues to count in its tally.
+        // A request that still runs, such as a feed, keeps its counters.
         tallies.retain(|name, tally| names.contains(name) || Arc::strong_count(tally) > 1);
         for name in names {
             tallies.entry(name.clone()).or_default();
@@ -77,9 +78,11 @@ impl Tallies {
 /// The counts of a server.
 #[derive(Debug, Default)]
 pub struct Traffic {
+    /// The counters of each token.
     tokens: Tallies,
     /// Only the watched collections, because a request can contain any name.
     collections: Tallies,
+    /// The counters of all requests without a valid token.
     anonymous: Arc<Tally>,
 }
 
@@ -133,7 +136,7 @@ impl Account {
         [self.caller.get(), self.collection.get()].into_iter().flatten().flatten()
     }
 
-    /// Counts a request whose response begins after `took`.
+    /// Counts a request whose response begins after `elapsed`.
     pub fn count_request(&self, kind: Kind, outcome: Outcome, took: Duration) {
         self.count_outcome(outcome);
         for tally in self.tallies().filter(|_| outcome == Outcome::Ok) {

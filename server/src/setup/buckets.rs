@@ -9,8 +9,8 @@ use crate::config::Config;
 /// The beginning of the name of the object with which a bucket is tested.
 const PROBE: &str = "blockdb-test";
 
-/// Copies the service that the environment names into the settings, because a supervisor starts the server without these variables.
-/// Then tests each bucket.
+/// Copies the service that the environment names into the settings, because a supervisor starts the server without
+/// these variables. Then tests each bucket.
 pub(super) fn describe_and_test(config: &mut Config) -> Result<()> {
     let found = PlaceOptions::of_environment();
     let mut authority = String::new();

@@ -79,8 +79,8 @@ impl ServerFolder {
         RealVfs.is_locked(&self.database().join("LOCK")).unwrap_or(false)
     }
 
-    /// Reads its settings. Their paths are absolute, so a folder that was copied or moved is refused until they are changed. A
-    /// copy would otherwise write into the backup of the original.
+    /// Reads its settings. Their paths are absolute, so a folder that was copied or moved is refused until they are
+    /// changed. A copy would otherwise write into the backup of the original.
     pub fn settings(&self) -> Result<Config> {
         let config = Sources { file: Some(self.settings_file()), ..Sources::default() }.read()?;
         match self.other_root_in(&config) {
@@ -124,8 +124,8 @@ impl ServerFolder {
         Err(Error::new(Code::NotFound, detail))
     }
 
-    /// The address on which its node listens, if it has announced another one to its cluster than `init` could know. The wildcard
-    /// address of `init` gets the port and the IP version of the `announced` one.
+    /// The address on which its node listens, if it has announced another one to its cluster than `init` could know.
+    /// The wildcard address of `init` gets the port and the IP version of the `announced` one.
     pub fn listen_of_node(config: &Config, announced: &str) -> Result<String> {
         let listen = &config.server.listen;
         if *listen == Config::default().server.listen {

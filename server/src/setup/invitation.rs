@@ -1,5 +1,5 @@
-//! The file from which a new machine makes the folder of its node. It has the secrets and the addresses. Witnesses, publishing and
-//! backups are not in it, because the node takes them from the database.
+//! The file from which a new machine makes the folder of its node. It has the secrets and the addresses. Witnesses,
+//! publishing and backups are not in it, because the node takes them from the database.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -131,7 +131,8 @@ impl Invitation {
         })
     }
 
-    /// Refuses the node in `dir` if it belongs to another cluster. After a restore, such nodes would continue the abandoned history.
+    /// Refuses the node in `dir` if it belongs to another cluster. After a restore, such nodes would continue the
+    /// abandoned history.
     pub fn check_node(&self, options: &Options, dir: &Path) -> Result<()> {
         if cluster_of(options, dir)? == self.cluster {
             return Ok(());
@@ -144,8 +145,8 @@ impl Invitation {
         Err(Error::new(Code::PreconditionFailed, detail))
     }
 
-    /// Makes the folder of the new node in `root`, which must be empty or missing. A folder with the same CA stays as it is, so
-    /// that a node can repeat an interrupted join, or replace its lost data.
+    /// Makes the folder of the new node in `root`, which must be empty or missing. A folder with the same CA stays as
+    /// it is, so that a node can repeat an interrupted join, or replace its lost data.
     pub fn unpack(&self, root: &Path) -> Result<()> {
         let root = &files::absolute(root)?;
         if root.join(SETTINGS_FILE).exists() {

@@ -16,9 +16,9 @@ use crate::process::first_node::{NodeAddresses, request_file};
 use crate::transport::tls::authority::{Holder, check_hosts, with_local_names};
 use crate::transport::tls::names_of;
 
-/// The pause between two looks at a running server that is to become a node.
+/// The pause between two checks of a running server that is to become a node.
 const PAUSE: Duration = Duration::from_millis(200);
-/// The server has this many pauses to take the request, and ten times as many to close its database.
+/// The server has this many intervals to take the request, and ten times as many to close its database.
 const PAUSES_MAX: u32 = 150;
 
 /// The result of [`invite`].
@@ -71,8 +71,8 @@ impl Machine {
     }
 }
 
-/// Writes an invitation for each of `hosts` into `folder`. The server there has the settings `config`, and `options` open its
-/// database. It may be running.
+/// Writes an invitation for each of `hosts` into `folder`. The server there has the settings `config`, and `options`
+/// open its database. It may be running.
 pub fn invite(
     folder: &ServerFolder,
     config: &Config,
@@ -136,8 +136,8 @@ fn own_machine(config: &Config) -> Result<Machine> {
     Ok(Machine { host, port: listen.port().min(u16::MAX - 1) })
 }
 
-/// Refuses `machines` that could not reach the present `nodes`, or that would share a port. A machine that was a node before can
-/// be invited again.
+/// Refuses `machines` that could not reach the present `nodes`, or that would share a port. A machine that was a node
+/// before can be invited again.
 fn check_machines(
     nodes: &[NodeAddresses],
     machines: &[Machine],

@@ -1,5 +1,5 @@
-//! Makes the folder of a guarded server: `blockdb init`. `inviting.rs` and `invitation.rs` make those of further nodes, and
-//! `replacement.rs` rebuilds one around a restored database.
+//! Makes the folder of a guarded server: `blockdb init`. `inviting.rs` and `invitation.rs` make those of further
+//! nodes, and `replacement.rs` rebuilds one around a restored database.
 //!
 //! | in the folder | content | for |
 //! |---|---|---|
@@ -225,8 +225,8 @@ fn write_access(folder: &NewFolder<'_>, choices: &Choices, db: &Db) -> Result<()
     folder.write("auditor/auditor.key", &auditors_file(&keys, choices))
 }
 
-/// The file requires the witnesses, but lacks their keys: an operator could hand out the key of a witness of their own. So
-/// every check refuses it until the auditor has appended the keys from their owners.
+/// The file requires the witnesses, but lacks their keys: an operator could hand out the key of a witness of their
+/// own. So every check refuses it until the auditor has appended the keys from their owners.
 fn auditors_file(keys: &str, choices: &Choices) -> String {
     match choices.witnesses.len() {
         0 => keys.to_owned(),

@@ -1,4 +1,5 @@
-//! The folder `recovery` of `init`: what is needed to restore a backup, to rebuild the server, and to admit further nodes.
+//! The folder `recovery` of `init`: what is needed to restore a backup, to rebuild the server, and to admit further
+//! nodes.
 
 use std::path::{Path, PathBuf};
 

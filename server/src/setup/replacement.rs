@@ -1,5 +1,6 @@
-//! Makes a restored database the successor of its original: `blockdb restore --replace`. The folder of the server keeps what it still
-//! has, and gets the rest from the recovery folder and from the protections that the database requires.
+//! Makes a restored database the successor of its original: `blockdb restore --replace`. The folder of the server
+//! keeps what it still has, and gets the rest from the recovery folder and from the protections that the database
+//! requires.
 
 use std::path::{Path, PathBuf};
 
@@ -24,11 +25,12 @@ pub struct Replacement {
     root: PathBuf,
     recovery: RecoveryFolder,
     config: Config,
-    /// Whether the folder still has its settings. Otherwise `config` is from a copy, which can be older than the database.
+    /// Whether the folder still has its settings. Otherwise `config` is from a copy, which can be older than the
+    /// database.
     has_settings: bool,
     /// The time of the restored state, if `--at` with this time gives the same state.
     restored: Option<String>,
-    /// What people still have to do.
+    /// The instructions for the steps that the operator still has to take.
     steps: Vec<String>,
 }
 
@@ -65,13 +67,13 @@ impl Replacement {
         Ok(dir)
     }
 
-    /// Notes that the whole database was restored to `time`, so that a later restore can name this state.
+    /// Records that the whole database was restored to `time`, so that a later restore can name this state.
     pub fn note_restored(&mut self, time: &str) {
         self.restored = Some(time.to_owned());
     }
 
-    /// Completes the folder around the restored database, which `options` open. `whole` is its backup, if all of that was
-    /// restored. Returns what people still have to do.
+    /// Completes the folder around the restored database, which `options` open. `full_backup` is its backup, if all of
+    /// that was restored. Returns the steps that the operator still has to take.
     pub fn finish(mut self, options: &Options, whole: Option<&Path>) -> Result<Vec<String>> {
         files::copy_missing(&self.recovery.path("keys"), &self.root.join(KEYS))?;
         let db = options.clone().create(false).open(self.root.join(DATABASE));
@@ -227,7 +229,8 @@ fn settings_in(recovery: &RecoveryFolder, root: &Path) -> Result<Config> {
     Ok(table.try_into().expect("only texts have changed"))
 }
 
-/// The destination for the backups of the restore `name`: next to the `old` one, or within it if that is a whole bucket or volume.
+/// The destination for the backups of the restore `name`: next to the `old` one, or within it if that is a whole
+/// bucket or volume.
 fn place_after(old: &str, name: &str) -> String {
     let is_number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
     if let Some((start, _)) = old.rsplit_once("restore-").filter(|(_, number)| is_number(number)) {

@@ -1,4 +1,5 @@
-//! The connections of a server: TCP, encrypted or not, and those of other processes that use the folder of the database.
+//! The connections of a server: TCP, encrypted or not, and those of other processes that use the folder of the
+//! database.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -125,8 +125,8 @@ impl Figures {
     }
 }
 
-/// The counters that each group has for itself. A sum would fall when a replica ends. So they have the label `group` on a node
-/// with several replicas.
+/// The counters that each group has for itself. A sum would fall when a replica ends. So they have the label `group`
+/// on a node with several replicas.
 fn counters(
     page: &mut Page<'_>,
     groups: &[(String, DatabaseStats)],

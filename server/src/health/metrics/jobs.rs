@@ -1,5 +1,5 @@
-//! Metrics of the server's jobs: witnesses, copies of checkpoints, scheduled backups, and the followed PostgreSQL database. A job
-//! that is not configured has none.
+//! Metrics of the server's jobs: witnesses, copies of checkpoints, scheduled backups, and the followed PostgreSQL
+//! database. A job that is not configured has none.
 
 use std::fmt;
 use std::sync::Arc;
@@ -20,8 +20,11 @@ use crate::jobs::standing::Standing;
 /// Reads the metrics at each scrape.
 #[derive(Debug)]
 pub struct Figures {
+    /// The status of cosigning and publishing.
     pub attesting: Arc<Attesting>,
+    /// The status of scheduled backups.
     pub backups: Arc<Backups>,
+    /// The status of the followed PostgreSQL database.
     pub followed: Arc<Followed>,
 }
 
@@ -78,7 +81,7 @@ fn backups(page: &mut Page<'_>, backups: &Backups) -> fmt::Result {
 
 fn source(page: &mut Page<'_>, followed: &Followed) -> fmt::Result {
     let Some(source) = followed.load_full() else { return Ok(()) };
-    // A figure that is not known is left out, because 0 would mean that all is well.
+    // An unknown value is omitted, because 0 would mean that all is well.
     let of = |value: Option<f64>| value.map(|it| ([("source", &*source.name)], it)).into_iter();
     let follows = f64::from(matches!(source.state, "copying" | "following"));
     page.family("source_following", "1 while rows are stored", Gauge, of(Some(follows)))?;

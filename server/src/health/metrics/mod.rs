@@ -35,7 +35,8 @@ pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; cha
 /// The names and values of the `N` labels of a metric.
 type Labels<const N: usize> = [(&'static str, &'static str); N];
 
-/// The server's own counters, and the registry of all metrics.
+/// The server's own counters, and the registry of all metrics. Each metric synchronizes itself, and [`Self::new`]
+/// registers it with a description.
 #[derive(Debug)]
 pub struct Metrics {
     registry: Registry,
@@ -89,8 +90,8 @@ fn latencies() -> Histogram {
 }
 
 impl Metrics {
-    /// Registers the server's own metrics, and those of the engine behind `app`, the witnesses, the place for
-    /// copies of checkpoints, the cluster, the `replicas` of its further groups, and the `followed` database.
+    /// Registers the server's own metrics, and the collectors for the engine, the jobs, the cluster and the `replicas`
+    /// of its further groups.
     pub fn new(
         app: &App,
         config: &Arc<ArcSwap<Config>>,

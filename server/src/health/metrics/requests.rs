@@ -1,4 +1,5 @@
-//! Counts requests and their times. Each series is looked up once, because a lookup by labels costs more than the counting.
+//! Counts requests and their times. Each series is looked up once, because a lookup by labels costs more than the
+//! counting.
 
 use std::sync::OnceLock;
 use std::time::Duration;

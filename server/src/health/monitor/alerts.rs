@@ -18,7 +18,7 @@ use crate::running::Running;
 const REQUESTS_MIN: u64 = 20;
 /// Time without a leader that raises no alert. An election takes about two seconds.
 const LEADERLESS_MAX: Duration = Duration::from_secs(5);
-/// Time without an answer of a node that raises no alert. A node that is upgraded needs a few seconds.
+/// Time without a response of a node that raises no alert. A node that is upgraded needs a few seconds.
 const SILENT_MS_MAX: u64 = 10_000;
 
 /// How urgent an alert is.
@@ -75,7 +75,7 @@ pub enum Alert {
     Settings,
     /// A certificate expires soon, or a new one cannot be used.
     Certificate,
-    /// A witness or the time-stamping authority refuses a log, or does not answer.
+    /// A witness or the time-stamping authority refuses a log, or does not respond.
     Witness,
     /// A witness has cosigned another history of a log.
     OtherHistory,
@@ -83,7 +83,8 @@ pub enum Alert {
     Publish,
     /// The next backup is late.
     Backup,
-    /// The archive does not answer, segments cannot move to it or back, or it keeps the documents of a purged collection.
+    /// The archive does not respond, segments cannot move to it or back, or it keeps the documents of a purged
+    /// collection.
     Archive,
     /// The follower of a PostgreSQL database has stopped, is late, or retains much WAL.
     Source,
@@ -207,6 +208,7 @@ pub struct Figures {
     recent: Counts,
     /// The used share of the memory for memtables or for pending records, whichever is higher. 1 means full.
     memory_share: f64,
+    /// The most tables on level 0 of one collection or index.
     level0_tables: u64,
     /// By how much commit times are ahead of the clock.
     times_ahead_ms: i64,
@@ -234,11 +236,11 @@ pub struct Figures {
     source: Option<String>,
     /// For how long a node of a cluster has had no contact with a leader.
     leaderless: Duration,
-    /// Numbers of the voting nodes that do not answer. Only the leader knows them.
+    /// Numbers of the voting nodes that do not respond. Only the leader knows them.
     lost: Vec<String>,
     /// Problems of the cluster.
     cluster: Vec<String>,
-    /// What was seen, and what is usual.
+    /// Describes unusual activity of a collection or a token.
     unusual: Option<String>,
 }
 
@@ -325,8 +327,8 @@ fn shortfalls(running: &Running) -> Vec<String> {
     each.collect()
 }
 
-/// The number of elections that no leader has planned. A node of a new cluster, or one that has just joined, is in term 0
-/// until it knows the term of its cluster. So nothing is known about the elections since then.
+/// The number of elections that no leader has planned. A node of a new cluster, or one that has just joined, is in
+/// term 0 until it knows the term of its cluster. So nothing is known about the elections since then.
 fn elections(before: &Counts, now: &Counts) -> u64 {
     let planned = now.planned_terms.saturating_sub(before.planned_terms);
     if before.terms == 0 { 0 } else { (now.terms - before.terms).saturating_sub(planned) }

@@ -1,6 +1,6 @@
-//! The faults that samples have found, and the damaged files that the engine has found while it used them. They raise the
-//! alert `integrity_failure`. Each ends when its file is repaired or deleted, or when a whole pass over its collection,
-//! which began later, has not found it.
+//! The faults that samples have found, and the damaged files that the engine has found while it used them. They raise
+//! the alert `integrity_failure`. Each ends when its file is repaired or deleted, or when a whole pass over its
+//! collection, which began later, has not found it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -16,9 +16,12 @@ const FAULTS_MAX: usize = 10;
 /// The open faults of a server.
 #[derive(Debug, Default)]
 pub struct Faults {
+    /// The faults that samples have found, at most [`FAULTS_MAX`].
     faults: Vec<Fault>,
+    /// The damaged and repaired files that the engines reported in the last round.
     damages: Vec<Damage>,
-    /// By the folder of a collection: the files with faults from before its current pass, which this pass has not found.
+    /// By the folder of a collection: the files with faults from before its current pass, which this pass has not
+    /// found.
     unconfirmed: BTreeMap<PathBuf, BTreeSet<PathBuf>>,
     /// The replicas of further groups in the last round, by folder.
     replicas: BTreeMap<PathBuf, Weak<Database>>,
@@ -30,7 +33,7 @@ impl Faults {
         for (name, dir) in &passes.begun {
             let faults = self.faults.iter().filter(|fault| fault.collection.as_ref() == Some(name));
             let damaged = self.damages.iter().filter(|damage| !damage.is_repaired);
-            // A pass does not read the rendered files.
+            // A pass does not read the generated TOML files.
             let is_local = |file: &Path| {
                 file.starts_with(dir) && file.extension().is_none_or(|ending| ending != "toml")
             };
@@ -68,7 +71,7 @@ impl Faults {
         }
     }
 
-    /// Forgets the faults of a file that is right now. A file that was repaired stays in the list of these.
+    /// Forgets the faults of a file that has passed verification. A repaired file stays in the list of repaired files.
     fn end(&mut self, file: &Path, databases: &[Db]) {
         self.faults.retain(|fault| fault.file != *file);
         for hosted in databases.iter().map(|db| Hosted(db.database())) {
@@ -79,8 +82,8 @@ impl Faults {
         }
     }
 
-    /// Logs newly damaged and newly repaired files of `databases`, and keeps the list. Forgets the faults of replicas that have
-    /// ended: their files are gone, or are verified again.
+    /// Logs newly damaged and newly repaired files of `databases`, and keeps the list. Forgets the faults of replicas
+    /// that have ended: their files are gone, or are verified again.
     pub fn follow(&mut self, databases: &[Db]) {
         let each = || databases.iter().map(Db::database);
         let replicas = each().skip(1).map(|it| (Hosted(it).dir().to_owned(), Arc::downgrade(it)));

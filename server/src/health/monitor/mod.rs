@@ -1,5 +1,6 @@
 //! Periodic health checks of the server. Every few seconds it reads, writes, checks the disk and evaluates the alerts.
-//! Every minute it verifies a part of the log. The results are stored, so that requests for health cost almost nothing.
+//! Every minute it verifies a part of the log. The results are stored, so that requests for health cost almost
+//! nothing.
 //!
 //! ```text
 //!   checks ──┐                      ┌─▶ /health/ready
@@ -100,6 +101,7 @@ impl Monitor {
         Figures::of(running, report, &before, &counts)
     }
 
+    /// Updates the metrics, and logs each alert that was raised or cleared since the last report.
     fn tell(&self, running: &Running, report: &Report) {
         for (name, check) in &report.checks {
             running.metrics.check(name, check);

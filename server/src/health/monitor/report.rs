@@ -23,7 +23,8 @@ pub struct Report {
     /// What was repaired since the start.
     #[serde(skip)]
     pub repaired: Option<String>,
-    /// Whether no other server could avoid the damage: this one belongs to no cluster, or only the shared archive is damaged.
+    /// Whether the server stays ready despite damage. It does if no other server could avoid the damage: this one
+    /// belongs to no cluster, or only the shared archive is damaged.
     #[serde(skip)]
     pub bears_damage: bool,
     /// When the checks ended.
@@ -72,8 +73,8 @@ impl Report {
         own.map(problem).collect()
     }
 
-    /// Whether requests can be sent to this server. Damage of one collection does not stop a single server, because the
-    /// others would be unavailable too. A node of a cluster is not ready then, so that undamaged nodes answer.
+    /// Whether requests can be sent to this server. Damage of one collection does not stop a single server, because
+    /// the others would be unavailable too. A node of a cluster is not ready then, so that undamaged nodes answer.
     pub fn is_ready(&self) -> bool {
         let passes = |(name, check): (&&str, &Check)| {
             check.ok || (self.bears_damage && *name == VERIFICATION)

@@ -1,8 +1,8 @@
-//! Verifies the database in samples, so that everything is hashed again regularly. A node of a cluster verifies all its
-//! replicas.
+//! Verifies the database in samples, so that everything is hashed again regularly. A node of a cluster verifies all
+//! its replicas.
 //!
-//! The engine chooses and reads the samples (`core/src/hosting/sampling.rs`). A fault ends when its file is repaired, or when a
-//! later pass over its collection does not find it.
+//! The engine chooses and reads the samples (`core/src/hosting/sampling.rs`). A fault ends when its file is repaired,
+//! or when a later pass over its collection does not find it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,8 +16,8 @@ use super::report::{Check, Report, VERIFICATION};
 use crate::running::Running;
 use crate::tasks::{Task, spawn_blocking};
 
-/// How long the other health checks wait for a sample. The last part of a large collection takes longer, because all its
-/// tables are read.
+/// How long the other health checks wait for a sample. The last part of a large collection takes longer, because all
+/// its tables are read.
 const WITHIN: Duration = Duration::from_secs(5);
 
 /// A sample, the state for the next one, and the oldest verification.
@@ -28,9 +28,11 @@ type Verified = (Result<Sample>, Sampling, Option<OldestCheck>);
 pub struct Sampler {
     /// The newest sample.
     last: Sample,
+    /// The position of the next sample. The running task takes it, and returns it.
     sampling: Sampling,
     oldest: Option<OldestCheck>,
     faults: Faults,
+    /// Why the last sample could not be verified.
     failure: Option<String>,
     /// The sample that is being verified.
     verifying: Option<Task<Verified>>,
@@ -42,8 +44,8 @@ impl Sampler {
         self.verifying.is_some()
     }
 
-    /// Verifies the next sample and counts it. If this takes long, returns before the end, and the next call continues to
-    /// wait for the same sample.
+    /// Verifies the next sample and counts it. If this takes long, returns before the end, and the next call continues
+    /// to wait for the same sample.
     pub async fn take(&mut self, running: &Arc<Running>) {
         let mut verifying = self.verifying.take().unwrap_or_else(|| {
             let records_max = u64::from(running.config.load().health.sample_records);

@@ -154,7 +154,7 @@ pub fn components() -> Value {
     })
 }
 
-/// Carries out `act` and returns the list of the changed objects. Only requests for a list can ask for a page.
+/// Executes `act` and returns the list of the changed objects. Only requests for a list can ask for a page.
 async fn manage(call: &Call, act: AccessRequest) -> Answer {
     let part = Part::of(call)?;
     let cursor = call.query("cursor");
@@ -200,6 +200,7 @@ async fn all_roles(call: Call) -> Answer {
     manage(&call, AccessRequest::Roles {}).await
 }
 
+/// The body of a request that sets a role.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Grants {
@@ -219,6 +220,7 @@ async fn all_tenants(call: Call) -> Answer {
     manage(&call, AccessRequest::Tenants {}).await
 }
 
+/// The body of a request that sets a tenant.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Limits {

@@ -23,7 +23,7 @@ pub async fn body(
         let written = write(app, &mut out).and_then(|()| {
             out.flush().map_err(|error| Error::new(Code::Unavailable, error.to_string()))
         });
-        // An error before the first piece becomes a problem document. A later one breaks the response off.
+        // An error before the first chunk becomes a problem document. A later one aborts the response.
         match out.into_parts().0.begun {
             Some(begun) => begun.send(written).or(Ok(())),
             None => written,
@@ -34,10 +34,10 @@ pub async fn body(
     Ok(stream::body(pieces))
 }
 
-/// Sends each write as a piece of the response.
+/// Sends each write as a chunk of the response.
 struct Sender<'a> {
     pieces: &'a Pieces<Bytes>,
-    /// Lets the response begin. `None` after the first piece.
+    /// Lets the response begin. `None` after the first chunk.
     begun: Option<oneshot::Sender<Result<()>>>,
 }
 

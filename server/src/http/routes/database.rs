@@ -97,6 +97,7 @@ async fn verify_all(call: Call) -> Answer {
     verify(call, VerifyOptions::default()).await
 }
 
+/// The body of a request for a verification.
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Asked {
@@ -106,6 +107,7 @@ struct Asked {
     from_block: Option<u64>,
 }
 
+/// The body of a request that makes a backup.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Target {
@@ -130,7 +132,7 @@ pub async fn verify(mut call: Call, options: VerifyOptions) -> Answer {
         let asked: Asked = if body.is_empty() { Asked::default() } else { parse(&body)? };
         let expect = asked.expect.map(|text| STANDARD.decode(text)).transpose();
         let options = VerifyOptions {
-            // Leave half of the processors to other requests. The turns of a tenant count for one thread.
+            // Leave half of the processors to other requests. A permit of a tenant covers only one thread.
             threads: match app.tenant() {
                 None => std::thread::available_parallelism().map_or(1, usize::from).div_ceil(2),
                 Some(_) => 1,

@@ -28,7 +28,8 @@ use crate::http::schema::{self, closed, flag, named_or_null, or_null, sort};
 const RECORDS: HeaderName = HeaderName::from_static("blockdb-records");
 /// The header of a file that does not prove that no other record matches: the reason, in percent-encoding.
 const INCOMPLETE: HeaderName = HeaderName::from_static("blockdb-incomplete");
-/// The header of a file that is complete only up to the last leaf, because no leaf with the present time could be written.
+/// The header of a file that is complete only up to the last leaf, because no leaf with the present time could be
+/// written.
 const STALE: HeaderName = HeaderName::from_static("blockdb-stale");
 /// The reason can quote the filter, and proxies limit the size of headers.
 const REASON_CHARS_MAX: usize = 400;

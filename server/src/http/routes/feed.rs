@@ -2,12 +2,12 @@
 //! and only then it uses a thread to read new events.
 //!
 //! ```text
-//!   commits ─▶ wake ─▶ read (on a thread that may block) ─▶ a few pieces ─▶ connection
+//!   commits ─▶ wake ─▶ read (on a thread that may block) ─▶ a few chunks ─▶ connection
 //!                          ▲            │ nothing new
 //!                          └── sleep ◀──┘ a comment every 15 s keeps the connection
 //! ```
 //!
-//! Only these few pieces are buffered for a client. If a feed fails, or gives up a client that reads nothing, its last
+//! Only these few chunks are buffered for a client. If a feed fails, or drops a client that reads nothing, its last
 //! event is an error event with the reason. The response then ends normally, because breaking off the connection could
 //! lose this event. The client can continue after its last event, without gaps or duplicates.
 
@@ -45,7 +45,7 @@ const BETWEEN_LOOKS: Duration = Duration::from_millis(10);
 const WHEN_BUSY: Duration = Duration::from_secs(1);
 /// Events are collected up to this size before they are sent.
 const PIECE_BYTES: usize = 64 << 10;
-/// Pieces that are buffered between a feed and its connection.
+/// Chunks that are buffered between a feed and its connection.
 const PIECES_WAITING: usize = 2;
 
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
@@ -101,8 +101,8 @@ pub async fn follow(
         (None, Scope::Collection(_)) => call.app.now().to_string(),
     };
     let (pieces, unread) = Pieces::channel(PIECES_WAITING);
-    // An id without data is not an event. But a client that loses the connection before the first event sends this id when
-    // it reconnects.
+    // An id without data is not an event. But a client that loses the connection before the first event sends this id
+    // when it reconnects.
     pieces.send(Bytes::from(format!("id: {begins}\n\n"))).await?;
     let watch = call.run(move |app| open(app, &begins)).await?;
     let source = Source { watch, with_receipts };

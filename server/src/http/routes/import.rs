@@ -1,8 +1,8 @@
-//! Imports many records as lines of the form `{"key"?, "document"}`. The body can have any length. The connection fills
-//! a few bounded pieces, and a thread for blocking work reads lines from them while the engine commits batches.
+//! Imports many records as lines of the form `{"key"?, "document"}`. The body can have any length. The connection
+//! fills a few bounded chunks, and a thread for blocking work reads lines from them while the engine commits batches.
 //!
-//! A compressed body can grow to a thousand times its size. So a line is refused as soon as it is too long, and the memory
-//! of all long lines is limited.
+//! A compressed body can grow to a thousand times its size. So a line is refused as soon as it is too long, and the
+//! memory of all long lines is limited.
 
 use std::time::Duration;
 
@@ -35,10 +35,10 @@ use crate::requests::problem::Problem;
 const LINE_BYTES_MAX: usize = 64 << 20;
 /// Only longer lines count in the memory of all request bodies.
 const LINE_BYTES_UNCOUNTED: usize = 1 << 20;
-/// Pieces that are buffered between the connection and the thread that reads lines.
+/// Chunks that are buffered between the connection and the thread that reads lines.
 const PIECES_WAITING: usize = 8;
-/// Bytes that are still read from a body after the import has failed, because many clients read the response only after
-/// they have sent everything.
+/// Bytes that are still read from a body after the import has failed, because many clients read the response only
+/// after they have sent everything.
 const IGNORED_BYTES_MAX: usize = 64 << 20;
 const REPEATING: &str =
     "give each record a key, because POST …/import passes over those that are stored already";
@@ -64,7 +64,8 @@ pub fn routes() -> Vec<Route> {
     ]
 }
 
-/// Adds the parameters of an import. They have no defaults, because generated clients would send these with single records.
+/// Adds the parameters of an import. They have no defaults, because generated clients would send these with single
+/// records.
 pub fn with_options(route: Route) -> Route {
     let on_error = json!({ "enum": ["stop", "skip"], "type": "string" });
     let batch = json!({ "type": "integer", "minimum": 1, "maximum": BATCH_RECORDS_MAX });
@@ -186,13 +187,13 @@ fn item(line: &[u8]) -> Result<Keyed> {
     read_item(text)
 }
 
-/// Splits pieces into lines, without their newlines.
+/// Splits chunks into lines, without their newlines.
 struct Lines {
     /// `None` marks the end of the body. If the channel closes without it, the body ended early.
     pieces: mpsc::Receiver<Option<Bytes>>,
-    /// The unread part of the current piece.
+    /// The unread part of the current chunk.
     piece: Bytes,
-    /// The beginning of the current line, from earlier pieces.
+    /// The beginning of the current line, from earlier chunks.
     line: Vec<u8>,
     /// Length of that beginning, which is not kept if it is too long.
     length: usize,
@@ -216,7 +217,7 @@ struct Lines {
 #[derive(Debug)]
 enum Next {
     Line(Result<Vec<u8>>),
-    /// The next piece has not come in time.
+    /// The next chunk has not come in time.
     Late,
 }
 
@@ -242,8 +243,8 @@ impl Lines {
         }
     }
 
-    /// Returns the next line, or `None` at the end. `patience` returns how long the next piece may take. It is only
-    /// called if a piece is needed.
+    /// Returns the next line, or `None` at the end. `patience` returns how long the next chunk may take. It is only
+    /// called if a chunk is needed.
     fn next(&mut self, patience: impl Fn() -> Option<Duration>) -> Option<Next> {
         while !self.has_ended {
             let end = self.piece.iter().position(|byte| *byte == b'\n');
@@ -276,8 +277,8 @@ impl Lines {
         None
     }
 
-    /// Whether the import continues after a line with this fault. An import that skips refused lines reads to the end of
-    /// a long line, but not for ever.
+    /// Whether the import continues after a line with this fault. An import that skips refused lines reads to the end
+    /// of a long line, but not for ever.
     fn skips(&self, fault: &Error) -> bool {
         self.on_error == OnError::Skip
             && fault.code() == Code::TooLarge
@@ -344,7 +345,7 @@ mod tests {
         Lines::new(pieces, on_error, Room::new(Arc::default(), tenant), limits)
     }
 
-    /// Reads all lines, however long the pieces take.
+    /// Reads all lines, however long the chunks take.
     fn all(lines: &mut Lines) -> impl Iterator<Item = Result<Vec<u8>>> {
         std::iter::from_fn(|| match lines.next(|| None)? {
             Next::Line(line) => Some(line),
@@ -376,8 +377,8 @@ mod tests {
         assert_eq!(lines(&[Some("a\nb")]), [Ok("a".to_owned()), Err("!")]);
     }
 
-    /// Sends lines of these lengths, and then one without an end. Returns the errors, and how many bytes were read after
-    /// the beginning of the last line.
+    /// Sends lines of these lengths, and then one without an end. Returns the errors, and how many bytes were read
+    /// after the beginning of the last line.
     fn read_to_a_line_without_end(on_error: OnError, lengths: &[usize]) -> (Vec<Code>, usize) {
         let (send, receive) = mpsc::channel(1);
         let begin: String = lengths.iter().map(|length| "x".repeat(*length) + "\n").collect();

@@ -1,5 +1,5 @@
-//! Routes of operations that are described in `blockdb::api::operation`. Path, parameters, body and response follow from
-//! this description.
+//! Routes of operations that are described in `blockdb::api::operation`. Path, parameters, body and response follow
+//! from this description.
 
 use std::sync::Arc;
 

@@ -176,6 +176,7 @@ async fn run_query(mut call: Call, wants_plan: bool) -> Answer {
     Ok(json_text(call.run(found).await?))
 }
 
+/// The body of `count`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Count<'a> {

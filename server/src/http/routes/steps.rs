@@ -1,5 +1,5 @@
-//! Operations in an open transaction. Each is read from a JSON object without unknown fields, and returns its result as
-//! JSON.
+//! Operations in an open transaction. Each is read from a JSON object without unknown fields, and returns its result
+//! as JSON.
 
 use blockdb::hosting::limits::PAGE_BYTES_MAX;
 use blockdb::{
@@ -32,11 +32,13 @@ pub enum Step {
     Aggregate(String, Box<Aggregate>),
 }
 
+/// Only the name of an operation, which decides how its other fields are parsed.
 #[derive(Deserialize)]
 struct Named {
     op: String,
 }
 
+/// The fields of `insert` and `put`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Write<'a> {
@@ -49,6 +51,7 @@ struct Write<'a> {
     expect: Option<u64>,
 }
 
+/// The fields of `get`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Get {
@@ -76,6 +79,7 @@ pub struct Scan {
     limit: Option<u64>,
 }
 
+/// The fields of `find`, as the client sends them.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Search<'a> {
@@ -90,6 +94,7 @@ struct Search<'a> {
     limit: Option<u64>,
 }
 
+/// The fields of `count`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Tally<'a> {
@@ -100,7 +105,7 @@ struct Tally<'a> {
     filter: Option<&'a RawValue>,
 }
 
-/// The fields of `find`.
+/// The fields of `find`, with a parsed filter and with defaults.
 pub struct Find {
     collection: String,
     filter: Object,
@@ -164,7 +169,7 @@ impl Step {
         })
     }
 
-    /// Carries out the operation. Returns its result as JSON.
+    /// Executes the operation. Returns its result as JSON.
     pub fn carry_out(self, transaction: &Transaction) -> Result<String> {
         let written = |collection: String, key: String| {
             json!({ "collection": collection, "key": key }).to_string()

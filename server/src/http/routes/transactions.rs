@@ -132,8 +132,8 @@ pub fn routes() -> Vec<Route> {
     ]
 }
 
-/// The schemas of this module. An operation is one object with optional fields, because generators fail on unions. Its lists
-/// are nullable, because a Java client sends an empty list for any other list that is not set.
+/// The schemas of this module. An operation is one object with optional fields, because generators fail on unions. Its
+/// lists are nullable, because a Java client sends an empty list for any other list that is not set.
 pub fn components() -> Value {
     let operation = json!({
         "op": { "enum": ["insert", "put", "get"] },
@@ -258,7 +258,7 @@ async fn operate(mut call: Call) -> Answer {
     let id = call.path("id");
     let body = call.text().await?;
     stream::json(&call, move |app| {
-        // Read all operations before the first one is carried out.
+        // Read all operations before the first one is executed.
         let raw: Vec<&RawValue> = parse(&body)?;
         let steps = raw.iter().enumerate().map(|(index, raw)| {
             Step::read(raw.get()).map_err(|error| error.note(format!("in operation {index}")))

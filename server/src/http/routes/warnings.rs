@@ -9,7 +9,7 @@ use crate::http::route::Answer;
 /// Its value is a list in JSON, like the field `left_out`.
 pub const WARNINGS: HeaderName = HeaderName::from_static("blockdb-warnings");
 
-/// What the history of the call's collection does not cover.
+/// Warns that the history of the call's collection does not cover the requested time.
 pub(super) struct Uncovered(Vec<blockdb::Warning>);
 
 impl Uncovered {

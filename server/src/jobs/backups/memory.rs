@@ -1,5 +1,5 @@
-//! What a node remembers about the destination of its backups, in the file `global_metadata/backups`. No backup contains this file, so
-//! a restored database begins without it.
+//! What a node remembers about the destination of its backups, in the file `global_metadata/backups`. No backup
+//! contains this file, so a restored database begins without it.
 
 use std::path::{Path, PathBuf};
 
@@ -17,7 +17,7 @@ const FILE_BYTES_MAX: usize = 64 << 10;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PlaceMemory {
-    /// The destination. All other fields begin again with another one.
+    /// The destination. All other fields are reset if it changes.
     pub place: String,
     /// Whether it has had a backup of this database.
     pub had_backups: bool,
@@ -43,7 +43,8 @@ impl PlaceMemory {
         Hosted(database).dir().join("global_metadata").join("backups")
     }
 
-    /// Reads the memory of `place`. A damaged file is logged and counts as missing, because it must not stop backups.
+    /// Reads the state for the destination `place`. A damaged file is logged and counts as missing, because it must
+    /// not stop backups.
     pub fn load(database: &Database, place: &str) -> Result<PlaceMemory> {
         let path = PlaceMemory::path(database);
         let parse = |bytes: Vec<u8>| {
@@ -68,7 +69,8 @@ impl PlaceMemory {
         replace_file(&*Hosted(database).host().vfs, &PlaceMemory::path(database), &bytes)
     }
 
-    /// Notes the folder of the database, unless the same database still runs in the remembered one. Then this one is a copy.
+    /// Records the folder of the database, unless the same database still runs in the recorded one. Then this one is a
+    /// copy.
     pub fn with_folder(mut self, database: &Database) -> Result<PlaceMemory> {
         let hosted = Hosted(database);
         let vfs = &hosted.host().vfs;

@@ -6,9 +6,9 @@
 //!   a client ──┘
 //! ```
 //!
-//! Each node of a cluster looks at the place when a backup is due, and makes it if the place lacks it. The followers have
-//! different delays, and the leader has the longest one. So one node makes the backup, and another one takes over if it does
-//! not. Between backups, `scrubbing.rs` reads them.
+//! Each node of a cluster reads the destination when a backup is due, and makes the backup if it is missing. The
+//! followers have different delays, and the leader has the longest one. So one node makes the backup, and another one
+//! takes over if it does not. Between backups, `scrubbing.rs` verifies them.
 
 mod memory;
 mod plan;
@@ -37,11 +37,11 @@ use crate::tasks::spawn_blocking;
 use plan::{Plan, Stored};
 use scrubbing::Scrubbing;
 
-/// How often the schedule is looked at.
+/// How often the schedule is checked.
 const LOOK: Duration = Duration::from_secs(1);
 /// The pauses after failures.
 const PAUSES: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(900));
-/// Time that each node of a cluster leaves to the one before it.
+/// How much longer each node of a cluster waits than the node with the rank before it.
 const TURN_US: i64 = 120 * 1_000_000;
 /// A state that is later than now by more than this was dated by a wrong clock.
 const AHEAD_US_MAX: i64 = 600 * 1_000_000;
@@ -62,7 +62,7 @@ pub struct Backups {
     state: Mutex<State>,
     /// Set at shutdown. It cancels the running backup.
     is_stopping: watch::Sender<bool>,
-    /// Asks the process to look at its configuration file. Empty if no process does this.
+    /// Asks the process to reload its configuration file. Empty if no process does this.
     looks: OnceLock<mpsc::UnboundedSender<oneshot::Sender<()>>>,
 }
 
@@ -74,15 +74,15 @@ pub struct State {
     settings: BackupSettings,
     /// When these settings came into force.
     since_us: i64,
-    /// Whether the place was read since the start.
+    /// Whether the destination was read since the start.
     has_looked: bool,
-    /// Whether the place is on the disk of the database. `None` until this is checked.
+    /// Whether the destination is on the disk of the database. `None` until this is checked.
     is_local: Option<bool>,
     /// Whether the server is a node of a cluster.
     is_node: bool,
-    /// The newest state in the place, by the clock of the log. Any node may have stored it.
+    /// The time of the newest backup in the destination, by the clock of the log. Any node may have stored it.
     pub last_us: Option<i64>,
-    /// The groups that this state lacks.
+    /// The groups that this backup lacks.
     lacks: Vec<u32>,
     /// When this server began its last good backup, by the clock of the machine.
     began_us: Option<i64>,
@@ -100,7 +100,7 @@ pub struct State {
     again_us: i64,
     /// The last backoff, from which the next one is computed. `None` after a good backup.
     pause: Option<Duration>,
-    /// Only the holder of the turn changes it.
+    /// The results of scrubbing. Only the holder of `run_lock` changes them.
     scrubbing: Scrubbing,
 }
 
@@ -146,8 +146,8 @@ impl Backups {
         self.plan.store(plan.map(Arc::new));
     }
 
-    /// Returns the requests of [`Backups::await_settings`]. The caller applies a changed configuration file, and then drops the
-    /// request. Only the first caller gets any.
+    /// Returns the requests of [`Backups::await_settings`]. The caller applies a changed configuration file, and then
+    /// drops the request. Only the first caller gets any.
     pub fn requests_for_settings(&self) -> mpsc::UnboundedReceiver<oneshot::Sender<()>> {
         let (sender, receiver) = mpsc::unbounded_channel();
         self.looks.get_or_init(|| sender);
@@ -158,7 +158,7 @@ impl Backups {
     pub async fn await_settings(&self) {
         let (request, dropped) = oneshot::channel();
         if self.looks.get().is_some_and(|looks| looks.send(request).is_ok()) {
-            // The end of the request is its answer.
+            // The process responds by dropping the request.
             let _ = dropped.await;
         }
     }
@@ -184,7 +184,7 @@ impl Backups {
         self.plan.load_full().is_some_and(|plan| plan.uses(dir))
     }
 
-    /// The place of the backups; `unsupported` if none is configured.
+    /// The destination of the backups; `unsupported` if none is configured.
     pub fn place(&self) -> Result<String> {
         self.plan()?;
         Ok(self.lock().settings.place.clone())
@@ -251,20 +251,21 @@ impl Backups {
         }
     }
 
-    /// Locks the state. Returns `None` if new settings have replaced `plan`, because the state then describes another place.
+    /// Locks the state. Returns `None` if new settings have replaced `plan`, because the state then describes another
+    /// destination.
     fn state_of(&self, plan: &Arc<Plan>) -> Option<MutexGuard<'_, State>> {
         let state = self.lock();
         self.plan.load_full().is_some_and(|current| Arc::ptr_eq(&current, plan)).then_some(state)
     }
 
-    /// Stores what was found in the place of `plan`, unless the settings have changed meanwhile.
+    /// Stores the scrub results for the destination of `plan`, unless the settings have changed meanwhile.
     fn set_scrubbing(&self, plan: &Arc<Plan>, scrubbing: Scrubbing) {
         if let Some(mut state) = self.state_of(plan) {
             state.scrubbing = scrubbing;
         }
     }
 
-    /// Looks at the place and reads a slice of its backup, if this is due.
+    /// Inspects the destination and reads a slice of its backup, if this is due.
     async fn scrub_if_due(&self, database: &Arc<Database>) {
         let Some(plan) = self.plan.load_full() else { return };
         let Ok(_turn) = self.turn.try_lock() else { return };
@@ -275,8 +276,8 @@ impl Backups {
         }
     }
 
-    /// Warns when the place is first found on the disk of the database, for example after a mount was lost. A mounted folder
-    /// can hang, so the start does not wait for this.
+    /// Warns when the destination is first found on the disk of the database, for example after a mount was lost. A
+    /// mounted folder can hang, so the start does not wait for this.
     async fn warn_if_local(&self, database: &Database) {
         let Some(State { settings, .. }) = self.state() else { return };
         let place = settings.place.clone();
@@ -290,7 +291,7 @@ impl Backups {
         state.is_local = is_local.filter(|_| state.settings == settings);
     }
 
-    /// Makes a backup if it is the turn of this node, which is the one number `rank` to try, from 0.
+    /// Makes a backup if it is due for this node. `rank` is the number of nodes that try before this one.
     async fn run_if_due(&self, database: &Arc<Database>, rank: i64) {
         let Some(plan) = self.plan.load_full() else { return };
         let Ok(mut stored) = self.turn.try_lock() else { return };
@@ -331,7 +332,7 @@ impl Backups {
     }
 }
 
-/// The same for the statistics, which all languages read.
+/// Provides the summary for the statistics of the database, which the clients in all languages read.
 impl BackupSchedule for Backups {
     fn scheduled(&self) -> Option<ScheduledBackups> {
         let Summary { last, due, is_running, failure } = self.summary()?;
@@ -352,15 +353,15 @@ impl State {
     }
 
     fn is_turn(&self, now_us: i64, rank: i64) -> bool {
-        // The first look after a start finds the last backup, so it does not wait.
+        // The first check after a start has to find the last backup, so it does not wait.
         let delay_us = if self.has_looked { rank * TURN_US } else { 0 };
         let due_us = self.due_us.min(self.scrubbing.repair_due_us.unwrap_or(i64::MAX));
         now_us >= due_us.saturating_add(delay_us).max(self.again_us)
     }
 
-    /// Notes the newest state in the place, and when the next backup is due. After the clock of the machine was wrong, the
-    /// log can be ahead of it for years or behind it for days. Then the backups of this server count from their beginning,
-    /// so that they neither end nor follow each other without a pause.
+    /// Records the newest backup in the destination, and when the next one is due. After the clock of the machine was
+    /// wrong, the log can be ahead of it for years or behind it for days. Then the backups of this server count from
+    /// their beginning, so that they neither end nor follow each other without a pause.
     fn note_last(&mut self, plan: &Plan, last_us: Option<i64>, now_us: i64) {
         self.has_looked = true;
         self.last_us = last_us.max(self.last_us);
@@ -452,7 +453,7 @@ impl State {
     }
 }
 
-/// A message for operators if a backup `lacks` groups.
+/// A message for operators if a backup lacks groups.
 fn partial(lacks: &[u32]) -> Option<String> {
     (!lacks.is_empty()).then(|| {
         format!(
@@ -462,7 +463,7 @@ fn partial(lacks: &[u32]) -> Option<String> {
     })
 }
 
-/// The place of this node in the order in which nodes try: first the followers by their number, then the leader.
+/// The position of this node in the order in which nodes try: first the followers by their number, then the leader.
 fn rank(status: &StatusResponse) -> i64 {
     let is_before =
         |node: u64| (node == status.leader, node) < (status.node == status.leader, status.node);

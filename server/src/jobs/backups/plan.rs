@@ -1,7 +1,8 @@
 //! The settings of scheduled backups, and one run.
 //!
-//! A backup in a folder is made by the engine. A bucket gets the blocks straight from the leaders of the groups. With `backup.copy`,
-//! the engine makes the backup in a local folder instead, and `blockdb_storage::backup` stores the files of this copy:
+//! A backup in a folder is made by the engine. A bucket gets the blocks straight from the leaders of the groups. With
+//! `backup.copy`, the engine makes the backup in a local folder instead, and `blockdb_storage::backup` stores the
+//! files of this copy:
 //!
 //! ```text
 //!   <backup.copy>/id        identifies the copy in the bucket
@@ -76,7 +77,7 @@ struct Claim {
 }
 
 impl Plan {
-    /// Reads the settings. `None` if they name no place.
+    /// Reads the settings. `None` if they name no destination.
     pub fn new(settings: &BackupSettings) -> Result<Option<Plan>> {
         let wrong =
             |name: &str, error: Error| Error::invalid(format!("backup.{name}: {}", error.detail()));
@@ -115,8 +116,8 @@ impl Plan {
         matches!(&self.target, Target::Folder(own) if own.as_path() == dir)
     }
 
-    /// Returns when the newest backup was made, in microseconds since 1970, and the groups that it lacks. `None` if the place has no backup.
-    /// Fails if the place has the backups of another database.
+    /// Returns when the newest backup was made, in microseconds since 1970, and the groups that it lacks. `None` if
+    /// the destination has no backup. Fails if it has the backups of another database.
     pub async fn newest(&self, database: &Arc<Database>) -> Result<Option<(i64, Vec<u32>)>> {
         match &self.target {
             Target::Folder(dir) => {
@@ -142,7 +143,7 @@ impl Plan {
         }
     }
 
-    /// The newest list in `place`. Fails if these settings cannot continue it.
+    /// The newest manifest in the bucket. Fails if these settings cannot continue it.
     async fn own_list(&self, database: &Arc<Database>, place: &Place) -> Result<Option<List>> {
         let newest = backup::newest_of(place, &database_id(database)).await?;
         let Some((_, list)) = newest else { return Ok(None) };
@@ -160,7 +161,7 @@ impl Plan {
         match &self.target {
             Target::Folder(dir) => self.back_up(database, dir).await,
             Target::Bucket { place, copy, .. } => {
-                // Before the claim, which would delay the backups of the owner.
+                // Check the owner first, because a claim would delay the backups of the owner.
                 self.own_list(database, place).await?;
                 let dir = copy.clone();
                 let id = blocking(move || copy_id(&dir)).await?;
@@ -214,7 +215,7 @@ impl Plan {
             let checked = prepare(place, copy, last.map(|(_, list)| list), known).await?;
             let (report, time_us) = self.back_up(database, &current).await?;
             let dir = current.clone();
-            // The second round knows nothing and reads all files, so it is the last one.
+            // The second iteration has no cached checksums and reads all files, so it is the last one.
             let Some(sums) = blocking(move || checked.update(&dir)).await? else { continue };
             let incarnation = database.incarnation();
             let folder = current.as_path();
@@ -230,8 +231,8 @@ impl Plan {
         }
     }
 
-    /// Fails if another copy of the database, with the incarnation `found`, has made the last backup. A restored database is
-    /// often a trial that has the settings of its original, so the setting must name this one restore.
+    /// Fails if another copy of the database, with `backup_generation`, has made the last backup. A restored database
+    /// is often a trial that has the settings of its original, so the setting must name this one restore.
     async fn check_owner(&self, database: &Arc<Database>, found: Option<u64>) -> Result<()> {
         let own = database.incarnation();
         let name = format!("restore-{own}");
@@ -279,7 +280,7 @@ impl Plan {
     }
 }
 
-/// Makes sure that the local copy has the content `known`, or else that of the last backup. Returns its hashes.
+/// Makes sure that the local copy matches the cached checksums, or else the last backup. Returns its checksums.
 async fn prepare(
     place: &Place,
     copy: &Path,
@@ -363,7 +364,8 @@ async fn repeat_claim(place: &Place, id: &str, database: &Database) -> Infallibl
 /// Fails with `locked` if another node makes a backup now.
 async fn check_claim(place: &Place, id: &str, now_us: i64) -> Result<()> {
     let Some(text) = place.get(CLAIM).await? else { return Ok(()) };
-    // An unreadable claim is replaced. It only saves work, because `blockdb_storage::backup` accepts one of two backups.
+    // An unreadable claim is replaced. It only saves work, because `blockdb_storage::backup` accepts one of two
+    // backups.
     let claim = serde_json::from_slice::<Claim>(&text).ok();
     let is_other = |claim: &Claim| {
         claim.copy != id && (now_us..=now_us.saturating_add(2 * CLAIM_US)).contains(&claim.until_us)
@@ -376,8 +378,8 @@ async fn check_claim(place: &Place, id: &str, now_us: i64) -> Result<()> {
     Err(Error::new(Code::Locked, detail))
 }
 
-/// The id of a local copy. The first call creates it. Refuses a folder with files of others, because the copy is replaced
-/// without a question.
+/// The id of a local copy. The first call creates it. Refuses a folder with foreign files, because the copy is
+/// replaced without a confirmation.
 #[allow(clippy::disallowed_methods, reason = "the folder of a backup, not the database's")]
 fn copy_id(copy: &Path) -> Result<String> {
     let path = copy.join("id");
@@ -408,8 +410,8 @@ fn copy_id(copy: &Path) -> Result<String> {
     Ok(id)
 }
 
-/// Removes the local copy if the last backup was stored from the copy `last`, which belongs to another node. It would be
-/// replaced before the next use, and until then it would keep documents that were erased since.
+/// Removes the local copy if the last backup was stored from the copy `last`, which belongs to another node. It would
+/// be replaced before the next use, and until then it would keep documents that were erased since.
 fn remove_replaced(copy: &Path, last: &str) -> Result<()> {
     match copy_id(copy)? == last {
         true => Ok(()),

@@ -74,7 +74,8 @@ impl Schedule {
     }
 }
 
-/// The first `time` of a day after `last_us`. A time that is skipped when clocks change is replaced by one shortly after.
+/// The first `time` of a day after `last_us`. A time that is skipped when clocks change is replaced by one shortly
+/// after.
 fn next_daily(last_us: i64, time: Time, zone: &TimeZone) -> Option<i64> {
     let last = Timestamp::from_microsecond(last_us).ok()?;
     let mut date = last.to_zoned_datetime(zone.clone()).date();

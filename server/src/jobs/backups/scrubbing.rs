@@ -1,7 +1,8 @@
 //! Watches the destination between backups: whether its backups are still there, and whether they are intact.
 //!
-//! The node that has made the last backup reads one slice of it each minute, and begins a pass each week. Damage that any scrub has
-//! marked, also that of `blockdb backup --verify`, makes the next backup due at once. This backup repairs it.
+//! The node that has made the last backup reads one slice of it each minute, and begins a pass each week. Damage that
+//! any scrub has marked, also that of `blockdb backup --verify`, makes the next backup due at once. This backup
+//! repairs it.
 
 use std::sync::Arc;
 
@@ -20,9 +21,9 @@ const PASS_US: i64 = 7 * 24 * 60 * MINUTE_US;
 const SLICE_US: i64 = MINUTE_US;
 /// About 1 MiB in a second. Slices are longer if a pass would not end in time.
 const SLICE_BYTES: u64 = 64 << 20;
-/// The pause between two looks at the destination while no pass runs, and after a failure.
+/// The pause between two checks of the destination while no pass runs, and after a failure.
 const IDLE_US: i64 = 15 * MINUTE_US;
-/// So many failed looks in sequence raise the alert. Fewer can be a short outage.
+/// So many failed checks in sequence raise the alert. Fewer can be a short outage.
 const FAILURES_MIN: u32 = 4;
 /// The alert stays for this time after a repair, because the storage may be failing.
 const REPAIRED_US: i64 = 24 * 60 * MINUTE_US;
@@ -30,15 +31,16 @@ const REPAIRED_US: i64 = 24 * 60 * MINUTE_US;
 /// What this node knows about the backups in the destination.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Scrubbing {
+    /// The current state, which may be newer than the file.
     memory: PlaceMemory,
     /// The content of the file. `None` until it is read.
     stored: Option<PlaceMemory>,
     /// Why this node must not write there.
     refusal: Option<String>,
-    /// Why the last looks have failed, and their number.
+    /// Why the last failed check has failed.
     failure: Option<String>,
     failures: u32,
-    /// When the next look is due, in monotonic microseconds.
+    /// When the next check is due, in monotonic microseconds.
     next_us: u64,
     /// When damage was noticed, if no backup has tried to repair it yet.
     pub repair_due_us: Option<i64>,
@@ -50,7 +52,8 @@ impl Scrubbing {
         Hosted(database).host().clock.monotonic_us() >= self.next_us
     }
 
-    /// Looks at the destination, and reads the next slice. `last_us` is the newest state that this node has seen there.
+    /// Inspects the destination, and reads the next slice. `last_us` is the newest backup that this node has seen
+    /// there.
     pub async fn look(&mut self, plan: &Plan, database: &Arc<Database>, last_us: Option<i64>) {
         let mut pause_us = IDLE_US;
         match self.read_slice(plan, database, last_us).await {
@@ -146,13 +149,13 @@ impl Scrubbing {
         self.memory.is_damaged = has_marks;
     }
 
-    /// Notes that the destination has a backup of this database.
+    /// Records that the destination has a backup of this database.
     pub async fn note_backups(&mut self, database: &Arc<Database>) {
         self.memory.had_backups = true;
         self.store(database).await;
     }
 
-    /// Notes the end of an attempt. `made_us` is the time of its state, if it has succeeded.
+    /// Records the end of an attempt. `made_us` is the time of its state, if it has succeeded.
     pub async fn note_attempt(
         &mut self,
         plan: &Plan,
@@ -172,7 +175,8 @@ impl Scrubbing {
         self.store(database).await;
     }
 
-    /// Begins a pass now, unless one runs or has found damage. A backup has met damage, and only a scrub marks it.
+    /// Begins a pass now, unless one runs or has found damage. It is called when a backup meets damage, because only a
+    /// scrub marks damage for a repair.
     pub fn hasten(&mut self) {
         if self.memory.cursor.is_none() && !self.memory.is_damaged {
             self.memory.pass_began_us = None;
@@ -193,9 +197,9 @@ impl Scrubbing {
         Ok(())
     }
 
-    /// Stores the memory if it has changed. A failure is logged, because a full disk must not stop backups.
+    /// Stores the state if it has changed. A failure is logged, because a full disk must not stop backups.
     async fn store(&mut self, database: &Arc<Database>) {
-        // A mistyped destination must not replace the memory of the right one.
+        // A mistyped destination must not replace the state of the right one.
         if !self.memory.had_backups || self.stored.as_ref().is_none_or(|it| *it == self.memory) {
             return;
         }

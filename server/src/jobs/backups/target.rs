@@ -14,6 +14,7 @@ use blockdb_storage::{Place, PlaceOptions, folder_of};
 
 use crate::config::BackupSettings;
 
+/// Where scheduled backups are stored.
 #[derive(Clone, Debug)]
 pub enum Target {
     Folder(PathBuf),

@@ -1,5 +1,4 @@
-//! Tests backups in a place other than a local folder. A place in a folder replaces the bucket, because both have the same
-//! operations.
+//! Tests backups in an object store. A store in a folder replaces the bucket, because both have the same operations.
 #![allow(clippy::disallowed_methods, reason = "the tests damage and remove files")]
 
 use std::collections::BTreeSet;
@@ -54,7 +53,7 @@ impl Setup {
         plan.run(self.db.database(), stored).await.map(|(_, time_us)| time_us)
     }
 
-    /// Restores the backup in the place, also as of `time_us`. Returns the keys.
+    /// Restores the backup in the object store, also as of `time_us`. Returns the keys.
     async fn restored(&self, name: &str, time_us: Option<i64>) -> BTreeSet<String> {
         let fetched = self.path(&format!("{name}-fetched"));
         backup::fetch(&self.place(), &fetched).await.unwrap();
@@ -122,14 +121,15 @@ async fn a_backup_in_a_bucket_is_restored_in_each_state_and_loses_erased_documen
     assert_eq!(plan.newest(setup.db.database()).await.unwrap().unzip().0, setup.newest().await);
 }
 
-/// Runs `future` on a runtime of its own, which accesses one file at a time. Access that has begun ends before this returns.
+/// Runs `future` on a runtime of its own, which accesses one file at a time. Access that has begun ends before this
+/// returns.
 fn finish<T>(future: impl Future<Output = T>) -> T {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     builder.enable_all().max_blocking_threads(1).build().unwrap().block_on(future)
 }
 
-/// Polls `future` up to `steps` times, inside [`finish`]. Each step begins the next access to files and waits for its end. So
-/// the progress does not depend on the speed of the threads.
+/// Polls `future` up to `steps` times, inside [`finish`]. Each step begins the next access to files and waits for its
+/// end. So the progress does not depend on the speed of the threads.
 async fn advance<T>(mut future: Pin<&mut impl Future<Output = T>>, steps: u32) -> Option<T> {
     for _ in 0..steps {
         // While the only thread for files is occupied, no access can end during the poll.
@@ -184,7 +184,8 @@ fn a_restore_continues_with_the_next_backup_if_that_one_replaces_the_first() {
             fetching.await.unwrap();
         });
         let found = setup.restored_from(&fetched, &format!("round-{round}"), None);
-        // The fourth step receives the first part. If the new backup deletes only received parts, the earlier one is fetched.
+        // The fourth step receives the first part. If the new backup deletes only received parts, the earlier one is
+        // fetched.
         let least = if steps < 4 { round + 2 } else { round + 1 };
         assert!(found.len() >= least, "after {steps} steps: {found:?}");
     }
@@ -363,7 +364,7 @@ fn a_log_that_a_wrong_clock_has_dated_neither_ends_the_backups_nor_repeats_them_
         let done = Ok((BackupReport::default(), log_us + 1));
         state.note(&plan, done, now_us, now_us + 5).unwrap();
         assert_eq!(state.due_us, now_us + hour_us);
-        // The next look at the place finds the same.
+        // The next check of the destination finds the same backup.
         state.note_last(&plan, Some(log_us + 1), now_us + hour_us);
         assert!(state.is_turn(now_us + hour_us, 0), "{state:?}");
     }

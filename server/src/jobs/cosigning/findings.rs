@@ -1,5 +1,5 @@
-//! The state of each witness: the checkpoints that it has cosigned, the requests to it, and why it fails. The alert and
-//! the metrics show it.
+//! The state of each witness: the checkpoints that it has cosigned, the requests to it, and why it fails. The alert
+//! and the metrics show it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, MutexGuard};
@@ -14,9 +14,9 @@ use tokio::time::Instant;
 
 use crate::jobs::standing::{Standing, overdue_s};
 
-/// Time without an answer that raises no alert.
+/// Time without a response that raises no alert.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// The pauses of a witness that does not answer.
+/// The pauses of a witness that does not respond.
 const PAUSES: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(60));
 /// A witness that refuses a checkpoint is asked about it again after this time. Its operator may have added the log.
 const AGAIN: Duration = Duration::from_secs(60);
@@ -30,11 +30,11 @@ pub struct Asked {
     pub address: Address,
     /// Each request needs one permit.
     pub requests: Semaphore,
-    /// How it answers, with the findings about each log.
+    /// Its counters and its backoff, with the progress for each log. The status has its own lock.
     pub standing: Standing<BTreeMap<CollectionId, Log>>,
 }
 
-/// The log of a collection, as far as the witness is concerned.
+/// How far the witness has cosigned the log of one collection.
 #[derive(Debug, Default)]
 pub struct Log {
     /// The last checkpoint that the witness has cosigned, as far as this is known.
@@ -51,7 +51,7 @@ struct Failure {
     why: String,
     /// The first failure since the last cosignature.
     since: Instant,
-    /// The refused checkpoint, which is not sent again before this time. `None` if the witness cannot answer.
+    /// The refused checkpoint, which is not sent again before this time. `None` if the witness cannot respond.
     refused: Option<(Signed, Instant)>,
     /// Whether an operator must act.
     is_final: bool,
@@ -122,7 +122,7 @@ impl Asked {
         Request { witness: self.clone(), id }
     }
 
-    /// Notes that the database has its cosignature of the checkpoint `signed`.
+    /// Records that the database has its cosignature of the checkpoint `signed`.
     pub fn note_stored(&self, id: CollectionId, signed: Signed) {
         let mut logs = self.logs();
         let log = logs.entry(id).or_default();
@@ -132,14 +132,14 @@ impl Asked {
         }
     }
 
-    /// Notes that it has cosigned the checkpoint `signed` of the collection `id`.
+    /// Records that it has cosigned the checkpoint `signed` of the collection `id`.
     pub fn note_cosigned(&self, id: CollectionId, signed: Signed) {
         self.standing.count_success();
         self.note_stored(id, signed);
         self.standing.resume();
     }
 
-    /// Notes that it has not cosigned the checkpoint `signed` of the collection `id`, which is called `collection`.
+    /// Records that it has not cosigned the checkpoint `signed` of the collection `id`, which is called `collection`.
     pub fn note_failure(
         &self,
         id: CollectionId,
@@ -273,7 +273,7 @@ mod tests {
         asked.note_cosigned(ORDERS, signed(5));
         drop(request);
         assert!(!asked.is_due(ORDERS, signed(5), now) && asked.is_due(ORDERS, signed(6), now));
-        // An answer about an earlier checkpoint changes nothing.
+        // A response about an earlier checkpoint changes nothing.
         asked.note_cosigned(ORDERS, signed(4));
         assert_eq!(asked.last_size(ORDERS), 5);
     }

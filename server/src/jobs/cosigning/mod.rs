@@ -3,10 +3,10 @@
 //! ```text
 //!   snapshot ─▶ targets: new checkpoints ─▶ a task for each witness ─▶ cosignature ─▶ the database
 //!                                                   │
-//!                                                   └─▶ standing ─▶ alert, metrics
+//!                                                   └─▶ status ─▶ alert, metrics
 //! ```
 //!
-//! Nothing waits for a witness, and no witness waits for another one. One that does not answer is asked again after a
+//! Nothing waits for a witness, and no witness waits for another one. One that does not respond is asked again after a
 //! pause. Only the leader of a cluster asks.
 
 mod findings;

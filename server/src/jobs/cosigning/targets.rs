@@ -70,7 +70,7 @@ impl Targets {
     }
 }
 
-/// Reads the newest checkpoint of a collection. `None` if it is not `signed` yet.
+/// Reads the newest checkpoint of a collection. `None` if the checkpoint for `head` is not signed yet.
 fn checkpoint(db: &Db, name: &str, signed: Signed) -> Result<Option<Note>> {
     let Some(text) = db.collection(name).last_checkpoint()? else { return Ok(None) };
     let note = Note::parse(&text)?;

@@ -1,6 +1,6 @@
-//! Follows the PostgreSQL tables of the section `[follow]`, and keeps the state for the alert, the metrics and
-//! `/health/sources`. In a cluster the leader of group 0 follows, and the other nodes stand by. `postgres.rs` runs the
-//! follower of the crate `blockdb-postgres`.
+//! Change data capture (CDC). Follows the PostgreSQL tables of the section `[follow]`, and keeps the state for the
+//! alert, the metrics and `/health/sources`. In a cluster the leader of group 0 follows, and the other nodes stand by.
+//! `postgres.rs` runs the follower of the crate `blockdb-postgres`.
 
 #[cfg(feature = "postgres")]
 mod postgres;

@@ -50,7 +50,8 @@ fn read(section: &FollowSettings) -> Result<Option<Settings>> {
     Ok(Some(settings))
 }
 
-/// Follows the configured source until the server stops. `whole` returns the database of all groups, if there are several.
+/// Follows the configured source until the server stops. `whole` returns the database of all groups, if there are
+/// several.
 pub async fn run(running: Arc<Running>, whole: impl Fn() -> Option<Db>) {
     while running.phase() == running::Phase::Serving {
         let section = running.config.load().follow.clone();

@@ -1,5 +1,5 @@
-//! Compares the settings of one server with the required protections. The server takes the settings that it lacks from the record,
-//! and reports what it still cannot do.
+//! Compares the settings of one server with the required protections. The server takes the settings that it lacks from
+//! the record, and reports what it still cannot do.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,10 +15,11 @@ use crate::jobs::{backups, cosigning, publishing, timestamping};
 /// The settings that a server takes from the record.
 pub type Inherited = BTreeMap<Protection, Values>;
 
-/// One server.
+/// The inputs for comparing one server with the required protections.
 pub struct Comparison<'a> {
     /// Its own settings.
     pub own: &'a Config,
+    /// The protections that its own settings turn on or off.
     pub declared: &'a Declaration,
     /// The folder of its database.
     pub dir: &'a Path,
@@ -29,12 +30,13 @@ pub struct Comparison<'a> {
 /// The result of a [`Comparison`].
 #[derive(Debug, Default)]
 pub struct Compared {
+    /// The settings that the server takes from the record.
     pub inherited: Inherited,
     /// For each required protection that the server does not provide, the cause and the cure.
     pub shortfalls: BTreeMap<Protection, String>,
 }
 
-/// The settings in force for a server that has `own` settings, and has `inherited` others.
+/// Combines the server's own settings with those that it has inherited.
 pub fn in_force(own: &Config, inherited: &Inherited) -> Result<Config> {
     let mut config = own.clone();
     for (protection, values) in inherited {

@@ -6,8 +6,8 @@
 //!        └──────────────▶ settings in force, and shortfalls ◀────────────────────┘
 //! ```
 //!
-//! A *shortfall* is a required protection that does not work on a node. Nodes send their declarations and shortfalls to each other
-//! with their reports.
+//! A *shortfall* is a required protection that does not work on a node. Nodes send their declarations and shortfalls
+//! to each other with their reports.
 
 mod inheriting;
 mod required;
@@ -52,7 +52,7 @@ pub struct Protections {
     checks: tokio::sync::Mutex<Checks>,
 }
 
-/// What one round leaves to the next.
+/// The state that is kept between rounds.
 #[derive(Debug, Default)]
 struct Checks {
     /// A check that has not ended. Its thread cannot be stopped, so no other check begins meanwhile.
@@ -68,7 +68,7 @@ struct CheckedProtections {
     requires_encryption: bool,
 }
 
-/// What the settings in force consist of.
+/// The two sources of the effective settings.
 #[derive(Clone, Debug)]
 struct SettingSources {
     /// From the file, the environment and the flags.
@@ -271,7 +271,8 @@ fn declare(running: &Running, own: &Config, is_encrypted: bool) -> Declaration {
     Declaration::new(site, &config, is_encrypted)
 }
 
-/// Records the `declarations` of nodes, if they have changed. `recorded` is the content of `record`, and gets the changes.
+/// Records the `declarations` of nodes, if they have changed. `recorded` is the content of `record`, and gets the
+/// changes.
 fn adopt<'d>(
     database: &Arc<Database>,
     record: Option<&Document>,

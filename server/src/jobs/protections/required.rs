@@ -1,7 +1,8 @@
-//! The record of the protections that a database requires, and the rules by which the settings of its servers change it.
+//! The record of the protections that a database requires, and the rules by which the settings of its servers change
+//! it.
 //!
-//! A setting changes the record when an operator adds or edits it. A missing setting changes nothing, and neither does one that a
-//! node has had all along. So nodes with different files do not overwrite each other.
+//! A setting changes the record when an operator adds or edits it. A missing setting changes nothing, and neither does
+//! one that a node has had all along. So nodes with different files do not overwrite each other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -19,16 +20,21 @@ pub struct Site {
     pub folder: Option<String>,
     /// A restore changes this number.
     pub lineage: u64,
+    /// Whether the server is a node of a cluster.
     pub is_cluster: bool,
 }
 
-/// What the settings of one server say. Protections have their names as text, because a later version can have more.
+/// The protections in the settings of one server. They have their names as text, because a later version can have
+/// more.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Declaration {
+    /// The copy of the database that the server runs.
     pub site: Site,
+    /// The protections that are turned on, with their settings.
     pub wanted: BTreeMap<String, Values>,
     /// The tables that do not turn their protection on, such as one with only a schedule.
     pub adjusted: BTreeMap<String, Values>,
+    /// The protections that the operator has waived with `server.give_up`.
     pub given_up: BTreeSet<String>,
 }
 
@@ -46,8 +52,8 @@ pub struct Requirement {
 #[serde(default)]
 pub struct Required {
     pub protections: BTreeMap<String, Requirement>,
-    /// Whether a server demands tokens also without the setting. Only `init` sets this, because other databases can have clients
-    /// that use a second command line without tokens.
+    /// Whether a server demands tokens also without the setting. Only `init` sets this, because other databases can
+    /// have clients that use a second command line without tokens.
     pub enforces_tokens: bool,
     /// The last declaration of each node, by its number. A single server has 0.
     nodes: BTreeMap<String, Declaration>,
@@ -102,15 +108,16 @@ fn may_be_secret(value: &Value) -> bool {
 }
 
 impl Requirement {
-    /// Whether the server at `site` may use the settings. A restored or copied database must not: it would show a second history
-    /// to the witnesses, and write into the backup of its original.
+    /// Whether the server at `site` may use the settings. A restored or copied database must not: it would show a
+    /// second history to the witnesses, and write into the backup of its original.
     pub fn is_for(&self, site: &Site) -> bool {
         let is_same_cluster = self.site.is_cluster && site.is_cluster;
         let is_same_folder = site.folder.is_some() && self.site.folder == site.folder;
         self.site.lineage == site.lineage && (is_same_cluster || is_same_folder)
     }
 
-    /// The settings for the server in `folder`. A path within the folder of one server means the same path within that of another.
+    /// The settings for the server in `folder`. A path within the folder of one server means the same path within that
+    /// of another.
     pub fn settings_for(&self, folder: Option<&str>) -> Values {
         let mut settings = self.settings.clone();
         if let Some((from, to)) = self.site.folder.as_ref().zip(folder) {
@@ -188,7 +195,7 @@ impl Required {
             self.protections.insert(name, Requirement { settings, site: site.clone() });
         }
 
-        // A server that has become a node passes on also what it has only from the record.
+        // A server that has become a node also passes on the settings that it has inherited.
         for requirement in self.protections.values_mut().filter(|each| each.is_for(site)) {
             requirement.site.is_cluster |= site.is_cluster;
         }
@@ -196,8 +203,8 @@ impl Required {
     }
 }
 
-/// The settings of a protection after the declaration of a node has changed from `before` to `now`. Returns `None` if the `current`
-/// ones stay.
+/// The settings of a protection after the declaration of a node has changed from `before` to `now`. Returns `None` if
+/// the `current` ones stay.
 fn edited(
     protection: Protection,
     current: Option<&Requirement>,

@@ -12,21 +12,21 @@ use crate::jobs::standing::{Standing, overdue_s};
 /// Time without success that raises no alert.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// The place for copies, and the results so far.
+/// The destination for copies, and the results so far. The mutex of [`Standing`] guards it.
 #[derive(Debug, Default)]
 pub struct Findings {
     /// When the last copy was stored, in microseconds since 1970; 0 if there was none since the start.
     last_us: i64,
     /// The size and the time of the last copy of each collection.
     copies: BTreeMap<CollectionId, (u64, i64)>,
-    /// The address of the place; `None` if nothing is published.
+    /// The address of the destination; `None` if nothing is published.
     place: Option<String>,
     /// Since when a checkpoint waits for its copy.
     waiting: Option<Instant>,
     /// The last failure.
     why: String,
-    /// Collections of which the place has another history, and the error. They remain, because later checkpoints can have
-    /// sizes that the place does not have yet, so that their copies succeed.
+    /// Collections of which the destination has another history, and the error. They remain, because later checkpoints
+    /// can have sizes that the destination does not have yet, so that their copies succeed.
     contradictions: BTreeMap<String, String>,
 }
 
@@ -36,7 +36,7 @@ impl Standing<Findings> {
         self.findings().place.is_some()
     }
 
-    /// The address of the place; `None` if nothing is published.
+    /// The address of the destination; `None` if nothing is published.
     pub fn place(&self) -> Option<String> {
         self.findings().place.clone()
     }
@@ -46,28 +46,28 @@ impl Standing<Findings> {
         self.findings().last_us
     }
 
-    /// Begins with another place.
+    /// Resets the progress for another destination.
     pub fn begin(&self, place: Option<String>) {
         self.reset(Findings { place, last_us: self.last_us(), ..Findings::default() });
     }
 
-    /// Notes that checkpoints wait for their copies.
+    /// Records that checkpoints wait for their copies.
     pub fn note_waiting(&self, now: Instant) {
         self.findings().waiting.get_or_insert(now);
     }
 
-    /// Notes that no checkpoint waits.
+    /// Records that no checkpoint waits.
     pub fn note_complete(&self) {
         self.findings().waiting = None;
     }
 
-    /// Notes a copy.
+    /// Records a copy.
     pub fn note_stored(&self, now_us: i64) {
         self.count_success();
         self.findings().last_us = now_us;
     }
 
-    /// Notes the size of the checkpoint of a collection that was copied.
+    /// Records the size of the checkpoint of a collection that was copied.
     pub fn note_copy(&self, id: CollectionId, size: u64, now_us: i64) {
         self.findings().copies.insert(id, (size, now_us));
     }
@@ -77,7 +77,7 @@ impl Standing<Findings> {
         self.findings().copies.get(&id).copied()
     }
 
-    /// Notes a failure.
+    /// Records a failure.
     pub fn note_failure(&self, collection: &str, error: &Error) {
         self.count_failure();
         let mut findings = self.findings();
@@ -88,7 +88,7 @@ impl Standing<Findings> {
         findings.why = why;
     }
 
-    /// A message for operators if the place has another history, or if copies have been missing for long.
+    /// A message for operators if the destination has another history, or if copies have been missing for long.
     pub fn complaint(&self, now: Instant) -> Option<String> {
         let findings = self.findings();
         if let Some((collection, why)) = findings.contradictions.first_key_value() {
@@ -127,7 +127,7 @@ mod tests {
 
         standing.note_failure("orders", &Error::new(Code::IntegrityViolation, "another root"));
         assert_eq!(standing.complaint(begin).unwrap(), "\"orders\": another root");
-        // The next checkpoint of the other history has a size of which the place has no copy.
+        // The next checkpoint of the other history has a size of which the destination has no copy.
         standing.note_stored(2_000_000);
         standing.note_complete();
         assert_eq!(standing.complaint(begin).unwrap(), "\"orders\": another root");

@@ -1,8 +1,8 @@
-//! Copies signed checkpoints to a place outside of the server, where the owner of the signing key cannot change them.
+//! Copies signed checkpoints to a store outside of the server, where the owner of the signing key cannot change them.
 //!
-//! Each round first signs the logs that have new blocks, because the engine alone does so only every minute. Nothing waits
-//! for the storage. If a copy fails, the newest checkpoint is tried again in the next round. Only the leader of a cluster
-//! publishes.
+//! Each round first signs the logs that have new blocks, because the engine alone does so only every minute. Nothing
+//! waits for the storage. If a copy fails, the newest checkpoint is tried again in the next round. Only the leader of
+//! a cluster publishes.
 
 mod findings;
 
@@ -29,7 +29,7 @@ const SENT_AT_ONCE: usize = 8;
 /// The last published checkpoint of each collection.
 type Sent = BTreeMap<CollectionId, Signed>;
 
-/// Opens the place in the settings; `None` if nothing is published. This connects to nothing.
+/// Opens the object store in the settings; `None` if nothing is published. This sends no request.
 pub fn open(settings: &PublishSettings) -> Result<Option<Place>> {
     if settings.place.is_empty() {
         return Ok(None);
@@ -153,7 +153,8 @@ async fn send(db: Db, place: &Place, name: &str, signed: Signed) -> Result<bool>
     if let Some(last) = latest(place, &checkpoint.origin).await?
         && let Some(how) = contradiction(db, name, &last).await?
     {
-        // Auditors with a web address read only `latest`, so it must remain. Others get the evidence of both histories.
+        // Auditors with a web address read only `latest`, so it must remain. Others get the evidence of both
+        // histories.
         publish_copy(place, &note).await?;
         let detail = format!(
             "{place}: the newest published checkpoint of {} has {} leaves, and {how}; it is kept; run `blockdb verify \

@@ -33,7 +33,7 @@ struct Failure {
 }
 
 impl Standing<Findings> {
-    /// Notes whether the settings can be used. Logs each cause once.
+    /// Records whether the settings can be used. Logs each cause once.
     pub(super) fn note_settings(&self, error: Option<&Error>) {
         let mut findings = self.findings();
         let why = error.map(|error| error.detail().to_owned());
@@ -43,17 +43,17 @@ impl Standing<Findings> {
         findings.unusable = why;
     }
 
-    /// Notes what is wrong with the time of a new token, if anything.
+    /// Records what is wrong with the time of a new token, if anything.
     pub(super) fn note_time(&self, wrong_time: Option<String>) {
         self.findings().wrong_time = wrong_time;
     }
 
-    /// Notes that a round over all collections begins. It should end within `interval`.
+    /// Records that a round over all collections begins. It should end within `interval`.
     pub(super) fn begin_round(&self, now: Instant, interval: Duration) {
         self.findings().round_due = Some(now + interval);
     }
 
-    /// Notes the result of a round. A failure begins a pause.
+    /// Records the result of a round. A failure begins a pause.
     pub(super) fn end_round(&self, done: &Result<()>, now: Instant) {
         match done {
             Ok(()) => self.resume(),

@@ -3,10 +3,11 @@
 //! ```text
 //!   snapshot ─▶ due: new checkpoints ─▶ the authority ─▶ token, verified ─▶ the database keeps it
 //!                                            │
-//!                                            └─▶ standing ─▶ alert
+//!                                            └─▶ status ─▶ alert
 //! ```
 //!
-//! Nothing waits for the authority. If it does not answer, it is asked again after a pause. Only the leader of a cluster asks.
+//! Nothing waits for the authority. If it does not respond, it is asked again after a pause. Only the leader of a
+//! cluster asks.
 
 mod findings;
 
@@ -33,7 +34,7 @@ pub use findings::Findings;
 
 /// A new time stamp whose time differs more from the clock of this machine raises the alert.
 const CLOCKS_APART_S_MAX: u64 = 600;
-/// Limit for an answer. A token with its certificates has some kilobytes.
+/// Limit for a response. A token with its certificates has some kilobytes.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 
 /// The configured authority.
@@ -191,7 +192,8 @@ async fn round(
     Ok(())
 }
 
-/// Gets a time stamp for the newest checkpoint of a collection, and keeps it. Returns its size, or `None` if it needs none.
+/// Gets a time stamp for the newest checkpoint of a collection, and keeps it. Returns its size, or `None` if it needs
+/// none.
 async fn stamp_newest(
     group: &Attesting,
     asked: &Asked,
@@ -232,8 +234,8 @@ async fn stamp_newest(
     .await
 }
 
-/// Keeps the time stamp that an earlier build has stored next to the cosignatures. Clients can write there too, so a token that
-/// the authority has not signed is left out.
+/// Keeps the time stamp that an earlier build has stored next to the cosignatures. Clients can write there too, so a
+/// token that the authority has not signed is left out.
 fn keep_stored(db: &Db, name: &str, authority: &Authority) -> Result<()> {
     let Some(stored) = db.database().prover().last_cosigned(name)? else { return Ok(()) };
     let note = Note::parse(&stored.text)?;
@@ -244,8 +246,8 @@ fn keep_stored(db: &Db, name: &str, authority: &Authority) -> Result<()> {
     }
 }
 
-/// A message for operators if the time of a new token is far from the own clock. The token is kept, because either clock can be
-/// wrong.
+/// A message for operators if the time of a new token is far from the own clock. The token is kept, because either
+/// clock can be wrong.
 fn difference(authority: &str, time: Timestamp, now: Timestamp) -> Option<String> {
     let seconds = time.micros().abs_diff(now.micros()) / 1_000_000;
     (seconds > CLOCKS_APART_S_MAX).then(|| {

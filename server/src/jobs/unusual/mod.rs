@@ -1,7 +1,8 @@
-//! Learns the usual activity of the server, for the alert `unusual`. Every five minutes it passes the counts of collections
-//! and requests to a [`Watch`]. Every hour and at the end it saves what the watch has learned.
+//! Learns the usual activity of the server, for the alert `unusual`. Every five minutes it passes the counts of
+//! collections and requests to a [`Watch`]. Every hour and at the end it saves what the watch has learned.
 //!
-//! Only complete steps are learned. So the time in which the server was stopped or suspended does not count as silence.
+//! Only complete steps are learned. So the time in which the server was stopped or suspended does not count as
+//! silence.
 
 #[cfg(test)]
 mod tests;
@@ -203,8 +204,8 @@ impl Reading {
     }
 }
 
-/// The activity between two readings. The writes and reads of collections come from the engine, which also counts those of
-/// transactions and imports. Every replica has the same writes.
+/// The activity between two readings. The writes and reads of collections come from the engine, which also counts
+/// those of transactions and imports. Every replica has the same writes.
 fn activities(
     start: &Reading,
     end: &Reading,

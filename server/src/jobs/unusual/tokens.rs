@@ -8,11 +8,12 @@ use blockdb_unusual::{LEARNING_DAYS, Subject};
 
 use crate::running::Running;
 
-/// The names of these tokens.
+/// The names of the recent tokens, and of the invalid ones.
 #[derive(Debug)]
 pub struct Tokens {
-    /// `None` if the tokens cannot be listed.
+    /// The tokens that are younger than the days of learning. `None` if the tokens cannot be listed.
     new: Option<BTreeSet<String>>,
+    /// The tokens that were revoked or have expired.
     ended: BTreeSet<String>,
 }
 

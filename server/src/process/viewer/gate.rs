@@ -34,9 +34,13 @@ const ADVICE: &str = "open the newest address that the terminal of `blockdb ui` 
 
 /// The entry for all requests.
 pub struct Gate {
+    /// The address on which the viewer listens.
     pub address: SocketAddr,
+    /// The one-time ticket, and the token for which a browser exchanges it.
     pub tickets: Tickets,
+    /// The newest state of the folder.
     pub snapshots: Arc<Snapshots>,
+    /// The HTTP routes behind the gate.
     pub routes: Router,
     /// Gets the next address after one was used.
     pub next: Box<dyn Fn(&str) + Send + Sync>,

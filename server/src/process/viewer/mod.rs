@@ -1,8 +1,8 @@
-//! Serves the console for a folder that is open read-only: `blockdb ui`. It listens on a free loopback port, and has no
-//! settings, no jobs, no health checks and no gRPC.
+//! Serves the console for a folder that is open read-only: `blockdb ui`. It listens on a free loopback port, and has
+//! no settings, no jobs, no health checks and no gRPC.
 //!
 //! ```text
-//!   browser ─▶ Front ─▶ gate: ticket, token, only reads ─▶ the HTTP routes ─▶ the newest snapshot ◀── snapshots
+//!   browser ─▶ middleware ─▶ gate: ticket, token, only reads ─▶ the HTTP routes ─▶ the newest snapshot ◀── snapshots
 //! ```
 //!
 //! It takes no lock and joins no shared folder, so it cannot delay a writer.

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use crate::app::App;
 use crate::tasks::spawn_blocking;
 
-/// The shortest pause between two looks at the folder.
+/// The shortest pause between two checks of the folder.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 /// A pause is this many times as long as the last opening, which limits the load that a large folder causes.
 const PAUSE_FACTOR: u32 = 4;

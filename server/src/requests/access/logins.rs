@@ -66,8 +66,8 @@ impl Logins {
 }
 
 impl Access {
-    /// Records a refused login, and logs it. Returns the error for the client. `token` is absent if the client has sent
-    /// none.
+    /// Records a refused login, and logs it. Returns the error for the client. `token` is absent if the client has
+    /// sent none.
     pub(super) async fn refuse_login(
         self: &Arc<Self>,
         token: Option<String>,
@@ -103,8 +103,8 @@ impl Access {
         }
     }
 
-    /// Records the first request of a session. With `is_judged_again`, the first request fails with `not_leader`: it is
-    /// then sent to the leader of the cluster, which records the login.
+    /// Records the first request of a session. With `is_judged_again`, the first request fails with `not_leader`: it
+    /// is then sent to the leader of the cluster, which records the login.
     pub(super) async fn note_login(
         self: &Arc<Self>,
         principal: &Arc<Principal>,

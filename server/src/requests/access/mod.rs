@@ -1,9 +1,9 @@
 //! Authenticates requests. An admitted request has a [`Caller`] in its extensions. Without a token the server answers
-//! only `/health/live` and whether it is ready. The engine that [`App::of`](crate::App::of) gives to the handler checks
-//! the rights of the caller.
+//! only `/health/live` and whether it is ready. The engine that [`App::of`](crate::App::of) gives to the handler
+//! checks the rights of the caller.
 //!
 //! ```text
-//!   request ──▶ Access::admit ──▶ Caller ──▶ App::of ──▶ handler ──▶ guarded engine
+//!   request ──▶ Authenticator ──▶ Caller ──▶ App::for_request ──▶ handler ──▶ guarded engine
 //!                 │ token or JSON Web Token
 //!                 └ limits of the tenant, logins and refusals in the audit log
 //! ```
@@ -110,8 +110,8 @@ impl Door {
     }
 }
 
-/// The address of the client, for the audit log. For a request that a proxy or another node has forwarded, this contains both
-/// addresses.
+/// The address of the client, for the audit log. For a request that a proxy or another node has forwarded, this
+/// contains both addresses.
 fn from_of(request: &Request<Body>) -> Option<String> {
     let own = request.extensions().get::<From>()?.0.ip().to_string();
     let by_proxy = || request.extensions().get().map(|Proxied(client)| Forwarded(Some(*client)));
@@ -188,8 +188,8 @@ impl Access {
         &self.registry
     }
 
-    /// Creates the first administrator if there is none, and logs where its token is. On a node of a cluster this waits
-    /// until the node leads or another one has created it.
+    /// Creates the first administrator if there is none, and logs where its token is. On a node of a cluster this
+    /// waits until the node leads or another one has created it.
     pub async fn ensure_administrator(self: Arc<Self>) {
         while Hosted(self.db.database()).is_replica() && !Hosted(self.db.database()).leads() {
             sleep(LOOK).await;

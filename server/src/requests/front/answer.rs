@@ -1,5 +1,5 @@
-//! The body of a response. Its request counts as running until the body is read. It ends early if the token of the caller
-//! becomes invalid. A feed has no end of its own, so its body ends when the server stops.
+//! The body of a response. Its request counts as running until the body is read. It ends early if the token of the
+//! caller becomes invalid. A feed has no end of its own, so its body ends when the server stops.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};

@@ -1,4 +1,5 @@
-//! Classifies requests and their outcomes for metrics. In a cluster, the kind also decides whether a follower may answer.
+//! Classifies requests and their outcomes for metrics. In a cluster, the kind also decides whether a follower may
+//! answer.
 
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, Method, Response};

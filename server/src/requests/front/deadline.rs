@@ -22,7 +22,7 @@ const UNITS: [Unit; 6] = [
 ];
 
 tokio::task_local! {
-    /// The deadline of the call that the current task answers.
+    /// The deadline of the call that the current task handles.
     static DEADLINE: Instant;
 }
 

@@ -25,7 +25,7 @@ pub struct EndingBody {
     /// Completes when the server begins to stop. `None` until the client lets the server wait.
     stopping: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
     is_stopping: bool,
-    /// Since the server stops and waits for the next part.
+    /// Runs while the server is stopping and waits for the next frame.
     waiting: Option<Pin<Box<Sleep>>>,
 }
 

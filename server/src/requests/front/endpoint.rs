@@ -1,4 +1,4 @@
-//! Finds the facts about a request from its HTTP route or gRPC method, before its body is read.
+//! Finds the properties of a request from its HTTP route or gRPC method, before its body is read.
 //!
 //! An *endpoint* is one route or one method. Several operations can share it. The tables are built once from
 //! [`operation::ALL`], and a lookup allocates nothing.
@@ -16,13 +16,14 @@ use super::Kind;
 const SEGMENTS_MAX: usize = 8;
 /// A gRPC method with one of these endings is a variant of the method without it.
 const VARIANTS: [&str; 2] = ["Each", "InParts"];
-/// Routes that no operation names, each with the route whose facts it shares.
+/// Routes that no operation names, each with the route whose properties it shares.
 const ALIASES: &[(&str, &str)] = &[
     ("POST /collections/{collection}/import", "POST /collections/{collection}/records"),
     ("POST /collections/{collection}/explain", "POST /collections/{collection}/find"),
 ];
 
-/// Endpoints whose kind does not follow from the facts. A change here is visible in metrics, and in which node answers.
+/// Endpoints whose kind does not follow from their operations. A change here is visible in metrics, and in which node
+/// responds.
 const EXCEPTIONS: &[(&str, Kind)] = &[
     // Its kind depends on the operation that the message names.
     (PERFORM, Kind::Other),
@@ -34,7 +35,7 @@ const EXCEPTIONS: &[(&str, Kind)] = &[
 static METHODS: LazyLock<Vec<(&str, Endpoint)>> = LazyLock::new(|| endpoints(|facts| facts.grpc));
 static ROUTES: LazyLock<Vec<RouteEntry>> = LazyLock::new(routes);
 
-/// The combined facts of the operations that share an HTTP route or a gRPC method.
+/// The combined properties of the operations that share an HTTP route or a gRPC method.
 #[derive(Clone, Copy, Debug)]
 pub struct Endpoint {
     /// What its requests do with records.
@@ -76,7 +77,7 @@ impl Endpoint {
             && Endpoint::of_http(method, path).is_none_or(|endpoint| endpoint.can_repeat)
     }
 
-    /// Combines the facts of `operations`, which must not be empty.
+    /// Combines the specifications of `operations`, which must not be empty.
     fn shared_by(operations: &[Facts]) -> Endpoint {
         let any = |test: fn(&Facts) -> bool| operations.iter().any(test);
         // A transaction needs only a login, because each of its writes is checked separately.

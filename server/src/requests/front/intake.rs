@@ -23,11 +23,11 @@ pub struct Intake {
     all: Arc<AtomicU64>,
     /// The bytes of this body so far. `drop` subtracts them from `all`.
     own: AtomicU64,
-    /// The limit of `own`. A larger body fails with `too_large`.
+    /// The limit of `bytes`. A larger body fails with `too_large`.
     own_max: u64,
     /// The limit of `all`. A body that exceeds it fails with `rate_limited`.
     all_max: u64,
-    /// The bytes of all bodies of the caller's tenant, and their limit.
+    /// The bytes of all bodies of the caller's tenant. It is set once, after the authentication.
     tenant: OnceLock<TenantBody>,
     /// The limit of all bodies of one tenant together.
     tenant_max: u64,

@@ -62,7 +62,7 @@ const REQUEST_ID_BYTES_MAX: usize = 64;
 const RETRY_AFTER_S: &str = "1";
 const RETRY_AFTER_MS: &str = "1000";
 
-/// Answers the requests that [`Front`] has accepted.
+/// Handles the requests that [`Front`] has accepted.
 pub trait Routes: std::fmt::Debug + Send + Sync + 'static {
     /// Passes a request to its route.
     fn route(&self, request: Request<Body>, protocol: Protocol) -> BoxFuture<'_, Response<Body>>;
@@ -82,7 +82,8 @@ pub struct Front {
     routes: Box<dyn Routes>,
     /// Gives the configuration in force, the metrics and the phase of the shutdown.
     running: Arc<Running>,
-    /// The beginning of generated request ids. It has the start time of the server, so that they stay unique after a restart.
+    /// The beginning of generated request ids. It has the start time of the server, so that they stay unique after a
+    /// restart.
     id_prefix: String,
     /// The number in the next generated request id.
     next: AtomicU64,
@@ -169,8 +170,8 @@ impl Handler for Front {
         } else {
             span.in_scope(|| tracing::debug!(status, outcome = outcome.as_str(), ms, "answered"));
         }
-        // A feed has no end of its own, so it ends when the server stops. Neither have the streams of health checks and
-        // reflection.
+        // A feed has no end of its own, so it ends when the server stops. Neither have the streams of health checks
+        // and reflection.
         let has_events = is_of(response.headers(), EVENTS);
         let is_feed = call.kind == Kind::Feed || has_events || told.1.starts_with("/grpc.");
         let ending = is_feed.then(|| self.running.reached(Phase::Ending));
@@ -265,16 +266,16 @@ impl Front {
             id.push_str(&self.id_prefix);
             write!(id, "{number:x}").expect("writing to a string cannot fail");
             let mut id = HeaderValue::try_from(id).expect("digits and a dash");
-            // HTTP/2 keeps values that are not sensitive, to compress later headers. Each id would replace a header that
-            // repeats, and would be compared with all ids before it.
+            // HTTP/2 keeps values that are not sensitive, to compress later headers. Each id would replace a header
+            // that repeats, and would be compared with all ids before it.
             id.set_sensitive(true);
             id
         })
     }
 }
 
-/// Connects a request with its authenticated caller. The request ends if the caller's token becomes invalid, and its body
-/// counts for the caller's tenant.
+/// Connects a request with its authenticated caller. The request ends if the caller's token becomes invalid, and its
+/// body counts for the caller's tenant.
 pub fn admit(app: &App, extensions: &Extensions) {
     let Some(Caller { guard }) = extensions.get() else { return };
     if let Some(presence) = extensions.get::<Arc<Presence>>() {

@@ -56,7 +56,7 @@ impl Presence {
         self.caller.get().is_some()
     }
 
-    /// Records that the client needs no answer any more.
+    /// Records that the client needs no response any more.
     pub fn leave(&self) {
         self.has_left.store(true, Ordering::Release);
         self.changed.notify_waiters();
@@ -76,7 +76,7 @@ impl Presence {
         self.writes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Fails if the client has given up a write of the request. It may still seem to be connected.
+    /// Fails if the client has cancelled a write of the request. It may still seem to be connected.
     pub fn check_writes(&self) -> Result<()> {
         self.writes().iter().try_for_each(Write::check)
     }
@@ -100,8 +100,8 @@ impl Presence {
         }
     }
 
-    /// Checks the token until the caller has lost its rights, and returns the reason. The operations of the request end
-    /// then.
+    /// Checks the token until the caller has lost its rights, and returns the reason. The operations of the request
+    /// end then.
     pub async fn refused(&self) -> Error {
         loop {
             sleep(CHECK_EVERY).await;
@@ -116,7 +116,7 @@ impl Presence {
     }
 }
 
-/// The presence of a client until its answer is complete. Dropping this records that the client has left.
+/// Holds the client of a request until its response is complete. Dropping this marks the client as gone.
 #[derive(Debug, Default)]
 pub struct Attended(pub Arc<Presence>);
 

@@ -1,5 +1,5 @@
-//! Ends a request body whose client sends nothing for too long. Most bodies arrive with their header, so a timer is only set
-//! when the server has to wait.
+//! Ends a request body whose client sends nothing for too long. Most bodies arrive with their header, so a timer is
+//! only set when the server has to wait.
 
 use std::fmt;
 use std::pin::Pin;
@@ -27,7 +27,7 @@ impl std::error::Error for Silent {}
 pub struct Awaited {
     body: Body,
     silence_max: Duration,
-    /// Since the server waits for the next part.
+    /// Runs while the server waits for the next frame.
     waiting: Option<Pin<Box<Sleep>>>,
 }
 

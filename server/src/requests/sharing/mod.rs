@@ -1,14 +1,15 @@
-//! Shares the threads, processors and memory of the server between its clients.
+//! Admission control: shares the threads, processors and memory of the server between its clients.
 //!
 //! ```text
-//!   queue ──▶ call, with a permit for 5 ms ──▶ turns with other long reads ──▶ result
+//!   queue ──▶ call, with a permit for 5 ms ──▶ time slices with other long reads ──▶ result
 //! ```
 //!
-//! A read that takes longer returns its permit and takes turns with other long reads. So short calls never wait for long
-//! ones. A tenant gets at most `limits.tenant_share_max` of all permits. Its queries take turns from the beginning, on this
-//! share of the processors. So one tenant cannot stop the others. Administration has permits of its own.
+//! A read that takes longer returns its permit, and then needs a CPU permit for each time slice. So short calls never
+//! wait for long ones. A tenant gets at most `limits.tenant_share_max` of all permits. Its queries need CPU permits
+//! from the beginning, for this share of the processors. So one tenant cannot stop the others. Administration has
+//! permits of its own.
 //!
-//! A long read can use further threads. Each needs a turn too, and gets it only while a processor has nothing else to do.
+//! A long read can use further threads. Each needs a CPU permit too, and gets it only while a processor is idle.
 
 mod running;
 mod turns;
@@ -28,11 +29,11 @@ use turns::{Turn, Turns};
 
 /// Threads for blocking work, such as calls of the database and streams. They are started on demand.
 pub const THREADS_MAX: usize = 4096;
-/// Calls that run or wait in the database. Each occupies a thread. The other threads are for streams, for administration,
-/// and for the ends of transactions and conversions, for which these calls may be waiting.
+/// Calls that run or wait in the database. Each occupies a thread. The other threads are for streams, for
+/// administration, and for the ends of transactions and conversions, for which these calls may be waiting.
 const QUEUE_MAX: usize = THREADS_MAX - 1024;
-/// Streams that occupy a thread: imports and responses of unlimited length together. The limit leaves threads for other
-/// clients when peers are slow.
+/// Streams that occupy a thread: imports and responses of unlimited length together. The limit leaves threads for
+/// other clients when peers are slow.
 const STREAMS_MAX: usize = 256;
 /// Operations that use more than a few MiB: sorts, and large batches of imports.
 const LARGE_MAX: usize = 16;
@@ -84,8 +85,11 @@ pub type Permit = (Option<OwnedSemaphorePermit>, OwnedSemaphorePermit);
 /// The permits that one caller can get.
 #[derive(Clone, Debug)]
 pub struct Share {
+    /// The pool of the caller's tenant, if it has one.
     tenant: Option<Arc<Pool>>,
+    /// The pool of all clients.
     all: Arc<Pool>,
+    /// The number of processors of the machine.
     processors: usize,
 }
 
@@ -101,12 +105,13 @@ impl Share {
             let permit = pool.of(what).0.clone().acquire_owned().await;
             permit.map_err(|_| Error::new(Code::Unavailable, "the server is stopping"))
         };
-        // Callers that wait for a permit of all clients hold one of their tenant, so each tenant has only a few of them.
+        // Callers that wait for a permit of all clients hold one of their tenant, so each tenant has only a few of
+        // them.
         let own = if let Some(tenant) = &self.tenant { Some(take(tenant).await?) } else { None };
         Ok((own, take(&self.all).await?))
     }
 
-    /// Waits for a turn on the processors. `is_first` means that the operation has had none yet.
+    /// Waits for a CPU permit. `is_first` means that the operation has had none yet.
     pub async fn take_turn(&self, is_first: bool) -> (Option<Turn>, Turn) {
         let own = match &self.tenant {
             Some(tenant) => Some(tenant.turns.take(is_first).await),
@@ -115,7 +120,7 @@ impl Share {
         (own, self.all.turns.take(is_first).await)
     }
 
-    /// Returns a turn without waiting, if a processor is idle and the tenant has a turn left.
+    /// Returns a CPU permit without waiting, if a processor is idle and the tenant has a permit left.
     fn try_take_idle_turn(&self) -> Option<(Option<Turn>, Turn)> {
         let own = match &self.tenant {
             Some(tenant) => Some(tenant.turns.try_take(usize::MAX)?),
@@ -124,7 +129,8 @@ impl Share {
         Some((own, self.all.turns.try_take(self.processors_for_turns())?))
     }
 
-    /// Whether an operation waits for a turn that this caller could have, or the processors are too few for all calls.
+    /// Whether an operation waits for a CPU permit that this caller could have, or the processors are too few for all
+    /// calls.
     fn are_turns_scarce(&self) -> bool {
         self.tenant.as_ref().is_some_and(|tenant| tenant.turns.are_scarce(usize::MAX))
             || self.all.turns.are_scarce(self.processors_for_turns())
@@ -141,8 +147,8 @@ impl Share {
         self.tenant.is_some()
     }
 
-    /// Returns `count` permits, or `None` if they are not free. A caller that needs more than a tenant can have gets all
-    /// of the tenant's permits.
+    /// Returns `count` permits, or `None` if they are not free. A caller that needs more than a tenant can have gets
+    /// all of the tenant's permits.
     pub fn try_take(&self, what: Use, count: usize) -> Option<Permit> {
         let count = self.tenant.as_ref().map_or(count, |tenant| count.min(tenant.of(what).1));
         let take = |pool: &Arc<Pool>| {

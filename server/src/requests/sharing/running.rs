@@ -14,16 +14,16 @@ use tokio::time::Instant;
 use super::{Permit, Share, Turn, Use};
 use crate::requests::front::Presence;
 
-/// A call that takes longer takes turns with other long reads.
+/// A call that takes longer shares the processors with other long reads in time slices.
 const SHORT: Duration = Duration::from_millis(5);
-/// Length of a turn. Changing turns costs some 20 microseconds.
+/// How long a call holds a CPU permit. Passing it on costs some 20 microseconds.
 const TURN: Duration = Duration::from_millis(10);
 
 /// A call on a thread for blocking work.
 /// Only this thread uses it, so the cells need no lock.
 #[derive(Debug)]
 pub struct Running {
-    /// The pools from which the call gets its permits and turns.
+    /// The pools from which the call gets its permits.
     share: Share,
     /// Reports a disconnect or a revoked token. `None` if the call has no client on this node.
     presence: Option<Arc<Presence>>,
@@ -31,12 +31,11 @@ pub struct Running {
     ends_with_client: bool,
     /// The permit of a short call.
     permit: RefCell<Option<Permit>>,
-    /// The turns that a long call holds: that of its tenant, if it has one, and that of all
-    /// clients.
+    /// The CPU permits that a long call holds during its time slice.
     turn: RefCell<Option<(Option<Turn>, Turn)>>,
-    /// Whether the call has had a turn. Its first turn has priority over later ones.
+    /// Whether the call has had a CPU permit. Its first time slice has priority over later ones.
     had_turn: Cell<bool>,
-    /// When the next turn is due.
+    /// When the call has to acquire a CPU permit again.
     until: Cell<Instant>,
     /// The permit for large memory, while a part of the call holds it. Further parts share it.
     memory: RefCell<Weak<Permit>>,
@@ -44,17 +43,17 @@ pub struct Running {
     is_waiting: OnceCell<Arc<AtomicBool>>,
 }
 
-/// The turn of a further thread of a call.
+/// The CPU permit of a further thread of a call.
 struct Spare {
     /// Passed on to the next operation when this value is dropped.
     _turn: (Option<Turn>, Turn),
-    /// Shows whether other operations wait for a turn.
+    /// Shows whether other operations wait for a CPU permit.
     share: Share,
     /// The client of the call, as in `Running`.
     presence: Option<Arc<Presence>>,
     /// Whether the thread stops when this client disconnects.
     ends_with_client: bool,
-    /// Set by the call's own thread while it waits for memory. This thread then gives up its turn.
+    /// Set by the call's own thread while it waits for memory. This thread then returns its permit.
     is_call_waiting: Arc<AtomicBool>,
 }
 
@@ -84,7 +83,7 @@ impl Running {
         }
     }
 
-    /// Runs `act` on the current thread. `permit` is for a short call, and streams need none.
+    /// Runs `work` on the current thread. `permit` is for a short call, and streams need none.
     pub fn supervise<T>(self, permit: Option<Permit>, act: impl FnOnce() -> T) -> T {
         self.permit.replace(permit);
         if !self.share.is_of_tenant() {
@@ -107,7 +106,7 @@ impl Running {
         }
     }
 
-    /// Waits for a permit or a turn, unless the call has to end.
+    /// Waits for a permit, unless the call has to end.
     fn wait_for<T>(&self, permit: impl Future<Output = Result<T>>) -> Result<T> {
         Handle::current().block_on(async {
             let Some(presence) = &self.presence else { return permit.await };
@@ -124,7 +123,7 @@ impl Supervisor for Running {
     fn check(&self) -> Result<()> {
         self.check_caller()?;
         if Instant::now() >= self.until.get() {
-            // Others that wait get their turn before this call gets its next one.
+            // Waiting operations get their time slice before this call gets its next one.
             drop((self.permit.take(), self.turn.take()));
             self.take_turn()?;
         }
@@ -133,7 +132,7 @@ impl Supervisor for Running {
 
     fn begin_long_work(&self) -> Result<()> {
         if self.turn.borrow().is_none() {
-            // The call keeps its permit until it has the turn, so that only a few calls hold large documents.
+            // The call keeps its permit until it has the CPU permit, so that only a few calls hold large documents.
             self.take_turn()?;
             drop(self.permit.take());
         }
@@ -158,7 +157,7 @@ impl Supervisor for Running {
         if let Some(permit) = held {
             return Ok(permit);
         }
-        // An operation that has the memory may be waiting for a turn.
+        // An operation that has the memory may be waiting for a CPU permit.
         self.rest();
         // Further threads must not fill the memory meanwhile.
         self.note_waiting(true);
@@ -174,7 +173,7 @@ impl Supervisor for Running {
     }
 
     fn spare_turn(&self) -> Option<Box<dyn SpareTurn>> {
-        // The call gets a turn before its further threads do. So these never hold all turns.
+        // The call gets a CPU permit before its further threads do. So these never hold all permits.
         if self.turn.borrow().is_none() {
             self.turn.replace(Some(self.share.try_take_idle_turn()?));
             self.had_turn.set(true);

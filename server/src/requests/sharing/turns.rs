@@ -1,5 +1,5 @@
-//! Turns on the processors for long operations. An operation that waits for its first turn comes before most others, so
-//! that a quick query does not wait for all slow ones.
+//! A semaphore for the time slices of long operations. An operation that waits for its first permit comes before most
+//! others, so that a quick query does not wait for all slow ones.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,29 +7,29 @@ use std::sync::Arc;
 use blockdb::hosting::system::Mutex;
 use tokio::sync::oneshot;
 
-/// After this number of first turns, an operation that has waited for a later turn continues.
+/// After this number of permits for new operations, one that has had a permit before continues.
 const FIRST_IN_A_ROW: u32 = 4;
 
-/// A limited number of turns.
+/// A limited number of CPU permits.
 #[derive(Clone, Debug)]
 pub struct Turns(Arc<Mutex<State>>);
 
-/// The state of `Turns`. Its mutex is released before a turn is sent to a waiting operation.
+/// The state of `Turns`. Its mutex is released before a permit is sent to a waiting operation.
 #[derive(Debug)]
 struct State {
-    /// The number of all turns. It never changes.
+    /// The number of all permits. It never changes.
     count: usize,
-    /// The unused turns. While there are any, both queues are empty.
+    /// The unused permits. While there are any, both queues are empty.
     free: usize,
-    /// Operations that wait for their first turn, and for a later one.
+    /// The operations that wait for their first permit, in the order of arrival.
     first: VecDeque<oneshot::Sender<Turn>>,
-    /// The operations that have had a turn before, in the order of arrival.
+    /// The operations that have had a permit before, in the order of arrival.
     later: VecDeque<oneshot::Sender<Turn>>,
-    /// Number of first turns since the last later one.
+    /// The number of consecutive permits that went to new operations.
     firsts: u32,
 }
 
-/// A turn. Dropping it passes it on to the next operation that waits.
+/// A permit to use a processor. Dropping it passes it on to the next operation that waits.
 #[derive(Debug)]
 pub struct Turn(Option<Turns>);
 
@@ -41,7 +41,7 @@ impl Turns {
         Turns(Arc::new(Mutex::new(State { count, free: count, first, later, firsts: 0 })))
     }
 
-    /// Waits for a turn. `is_first` means that the operation has had none yet.
+    /// Waits for a permit. `is_first` means that the operation has had none yet.
     pub async fn take(&self, is_first: bool) -> Turn {
         let passed_on = {
             let mut state = self.0.lock();
@@ -57,7 +57,7 @@ impl Turns {
         passed_on.await.expect("a waiting operation stays in the list until it gets a turn")
     }
 
-    /// Returns a turn if one is free, and fewer than `used_max` are in use. No operation waits while a turn is free.
+    /// Returns a permit if one is free, and fewer than `used_max` are in use. No operation waits while one is free.
     pub fn try_take(&self, used_max: usize) -> Option<Turn> {
         let mut state = self.0.lock();
         if state.free == 0 || state.count - state.free >= used_max {
@@ -67,7 +67,7 @@ impl Turns {
         Some(Turn(Some(self.clone())))
     }
 
-    /// Whether an operation waits for a turn, or more than `used_max` are in use.
+    /// Whether an operation waits for a permit, or more than `used_max` are in use.
     pub fn are_scarce(&self, used_max: usize) -> bool {
         let state = self.0.lock();
         !state.first.is_empty() || !state.later.is_empty() || state.count - state.free > used_max
@@ -99,7 +99,7 @@ impl Drop for Turn {
             let Some(next) = next else { return };
             match next.send(Turn(Some(turns.clone()))) {
                 Ok(()) => return,
-                // This operation waits no more. Its turn must not be passed on twice.
+                // This operation has stopped waiting. Its permit must not be passed on twice.
                 Err(mut refused) => refused.0 = None,
             }
         }

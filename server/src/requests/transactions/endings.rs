@@ -1,4 +1,4 @@
-//! Outcomes of recent interactive transactions, for clients that got no answer to a commit. A client that repeated a
+//! Outcomes of recent interactive transactions, for clients that got no response to a commit. A client that repeated a
 //! committed transaction would write everything twice.
 
 use std::collections::{HashMap, VecDeque};

@@ -1,5 +1,6 @@
-//! Transactions that clients hold open. Each has a lease: if its client sends no request for [`LEASE`], the transaction
-//! is rolled back, which frees its locks. The engine's own timeout ends a transaction even if its client stays active.
+//! Transactions that clients hold open. Each has a lease: if its client sends no request for [`LEASE`], the
+//! transaction is rolled back, which frees its locks. The engine's own timeout ends a transaction even if its client
+//! stays active.
 
 mod endings;
 
@@ -26,9 +27,11 @@ const OPEN_MAX: usize = 10_000;
 /// The transactions of one caller. A caller cannot see or use those of others.
 #[derive(Clone, Debug)]
 pub struct Transactions {
+    /// The transactions of all callers.
     all: Arc<All>,
     /// The authenticated caller; `None` if the server does not authenticate.
     caller: Option<Arc<str>>,
+    /// The rights of the caller. Its transactions are rolled back if its token is revoked.
     guard: Option<Arc<Guard>>,
     /// Whether the transactions can use several groups. Then they do not end with the lead of this node.
     is_over_groups: bool,
@@ -175,9 +178,9 @@ impl Transactions {
         Some(Using { transactions: self.clone(), transaction })
     }
 
-    /// Runs `act` for a call that the client makes inside the functions of the transactions `ids`, which are separated
-    /// by commas. If the call would wait for the locks of one of them, the engine refuses it, because the function
-    /// cannot end before the call returns.
+    /// Runs `work` for a call that the client makes inside the functions of the transactions `ids`, which are
+    /// separated by commas. If the call would wait for the locks of one of them, the engine refuses it, because the
+    /// function cannot end before the call returns.
     pub fn inside<T>(&self, ids: Option<&str>, act: impl FnOnce() -> T) -> T {
         /// Leaves the functions, also after a panic.
         struct Inside(Vec<Using>);
@@ -197,7 +200,7 @@ impl Transactions {
         act()
     }
 
-    /// Commits a transaction. The result is stored, so that a client that got no answer can repeat the call.
+    /// Commits a transaction. The result is stored, so that a client that got no response can repeat the call.
     pub fn commit(&self, id: &str) -> Result<CommitInfo> {
         self.commit_with(id, Transaction::commit_once)
     }
@@ -229,7 +232,7 @@ impl Transactions {
             committed => committed,
         };
         match committed.as_ref().map_err(Error::code) {
-            // The transaction stays until its lease runs out, so that the client can call `again`.
+            // The transaction stays until its lease runs out, so that the client can restart it.
             Err(Code::Conflict | Code::Deadlock) => {}
             // Only the log knows the outcome.
             Err(Code::Unavailable | Code::Timeout) => {
@@ -275,7 +278,8 @@ impl Transactions {
         // This waits for calls of the transaction, so other transactions must not be locked.
         let state = own.map(|transaction| transaction.state());
         let known = state.or_else(|| self.ending(id)?.state).map(word);
-        // A commit with an unknown outcome ends like a rollback, and a restart forgets all states. Then only the log knows.
+        // A commit with an unknown outcome ends like a rollback, and a restart forgets all states. Then only the log
+        // knows.
         let is_in_log = || Ok::<_, Error>(self.all.db.committed(&self.commit_of(id))?.is_some());
         match known {
             None | Some(ROLLED_BACK) if is_in_log()? => return Ok(COMMITTED),
@@ -292,8 +296,9 @@ impl Transactions {
         self.all.open.lock().len()
     }
 
-    /// Rolls back transactions whose lease has run out, those whose caller has lost its token, and those from before this
-    /// node lost the lead. Their locks would block writers if the node leads again. Must be called about once a second.
+    /// Rolls back transactions whose lease has run out, those whose caller has lost its token, and those from before
+    /// this node lost the lead. Their locks would block writers if the node leads again. Must be called about once a
+    /// second.
     pub fn end_abandoned(&self) {
         let abandoned: Vec<Held> = {
             let mut open = self.all.open.lock();

@@ -106,7 +106,7 @@ impl Activity {
         Busy { activity: self.clone(), is_working: true }
     }
 
-    /// Returns the number of parts so far if the server waits for the client, which has to read responses or to finish a
+    /// Returns the progress count if the server waits for the client, which has to read responses or to finish a
     /// header.
     pub fn parts_before_client(&self) -> Option<u64> {
         let is_working = self.working.load(Ordering::Relaxed) > 0;
@@ -194,6 +194,7 @@ impl Observer for Activity {
 #[derive(Debug)]
 pub struct Busy {
     activity: Arc<Activity>,
+    /// Whether this request counts in `Activity::working`.
     is_working: bool,
 }
 
@@ -203,7 +204,7 @@ impl Busy {
         &self.activity
     }
 
-    /// Notes whether the next part of the response is ready, so that the server waits for the client.
+    /// Records whether the next part of the response is ready, so that the server waits for the client.
     pub fn note_part(&mut self, is_ready: bool) {
         if is_ready {
             self.activity.parts.fetch_add(1, Ordering::Relaxed);

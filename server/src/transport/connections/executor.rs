@@ -1,5 +1,6 @@
-//! Runs the task of each HTTP/2 stream. The HTTP/2 library lets such a task wake itself whenever it sends data. Tokio takes this
-//! as a request to yield, and wakes another thread, which costs more than a short call. Here the task is polled again at once instead.
+//! Runs the task of each HTTP/2 stream. The HTTP/2 library lets such a task wake itself whenever it sends data. Tokio
+//! takes this as a request to yield, and wakes another thread, which costs more than a short call. Here the task is
+//! polled again at once instead.
 
 use std::pin::Pin;
 use std::sync::Arc;

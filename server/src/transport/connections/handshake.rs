@@ -1,5 +1,5 @@
-//! The beginning of a connection: a TLS handshake, or the proof of another process that uses the folder of the database. A
-//! client that does not finish it in time is disconnected.
+//! The beginning of a connection: a TLS handshake, or the proof of another process that uses the folder of the
+//! database. A client that does not finish it in time is disconnected.
 
 use std::io;
 use std::net::SocketAddr;
@@ -70,7 +70,8 @@ pub async fn shake(
     socket
 }
 
-/// Logs the first client that lacks TLS 1.3, because its own error does not name the cause. Scanners could fill the log with more.
+/// Logs the first client that lacks TLS 1.3, because its own error does not name the cause. Scanners could fill the
+/// log with more.
 fn warn_of_old_tls(address: SocketAddr, error: &io::Error) {
     static FIRST: Once = Once::new();
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
@@ -108,6 +109,6 @@ async fn refuse(mut stream: TcpStream) {
     // The client may have disconnected.
     let _ = stream.write_all(answer.as_bytes()).await;
     let _ = stream.shutdown().await;
-    // Closing a socket with unread data resets the connection, and the client could lose the answer.
+    // Closing a socket with unread data resets the connection, and the client could lose the response.
     let _ = copy(&mut stream.take(UNREAD_BYTES_MAX), &mut sink()).await;
 }

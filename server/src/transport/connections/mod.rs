@@ -63,7 +63,7 @@ pub struct From(pub SocketAddr);
 #[derive(Clone, Debug)]
 pub struct Refused(pub Arc<Error>);
 
-/// Answers the requests of all connections.
+/// Handles the requests of all connections.
 pub trait Handler: Send + Sync + 'static {
     /// The body of its responses.
     type Body: HttpBody<Data = Bytes, Error = axum::Error> + Send + 'static;
@@ -71,7 +71,7 @@ pub trait Handler: Send + Sync + 'static {
     /// The server whose limits apply to the connections.
     fn running(&self) -> &Arc<Running>;
 
-    /// Answers one request. Its connection counts as busy until `busy` is dropped.
+    /// Handles one request. Its connection counts as busy until `busy` is dropped.
     fn answer(
         &self,
         request: Request<Body>,
@@ -220,8 +220,8 @@ async fn serve(socket: Socket, address: SocketAddr, place: Place, handler: Arc<i
                         break;
                     }
                 }
-                // The first timeout starts a graceful shutdown, which notifies HTTP/2 clients. The next tick closes the
-                // connection.
+                // The first timeout starts a graceful shutdown, which notifies HTTP/2 clients. The next tick closes
+                // the connection.
                 if overdue.is_some() {
                     break;
                 }

@@ -25,7 +25,7 @@ struct Taken {
     by_address: HashMap<IpAddr, u32>,
 }
 
-/// The permit of a connection. Dropping it frees the place.
+/// The permit of a connection. The connection counts until this is dropped.
 #[derive(Debug)]
 pub struct Place {
     places: Arc<Places>,

@@ -1,9 +1,9 @@
-//! Shows a client of HTTP/1.0 that its response was cut. nginx is such a client by default.
+//! Shows a client of HTTP/1.0 that its response was truncated. nginx is such a client by default.
 //!
-//! HTTP/1.0 has no last chunk, so a response of unknown length ends with its connection. Before the first byte of such a
-//! response, the socket gets a linger time of zero. The kernel then resets the connection when it is closed, also if the
-//! process is killed. hyper shuts a connection down only after a complete response, and that restores the normal end.
-//! With TLS, a reset is not enough: see `http/length.rs`.
+//! HTTP/1.0 has no last chunk, so a response of unknown length ends with its connection. Before the first byte of such
+//! a response, the socket gets a linger time of zero. The kernel then resets the connection when it is closed, also if
+//! the process is killed. hyper shuts a connection down only after a complete response, and that restores the normal
+//! end. With TLS, a reset is not enough: see `http/length.rs`.
 
 use std::io;
 use std::pin::Pin;

@@ -1,5 +1,5 @@
-//! A private certificate authority, and the certificates that it signs for servers, nodes and clients. Each certificate is read
-//! back and verified before it is returned. The caller stores the files.
+//! A private certificate authority, and the certificates that it signs for servers, nodes and clients. Each
+//! certificate is read back and verified before it is returned. The caller stores the files.
 
 mod issuer;
 
@@ -24,7 +24,8 @@ use super::{certificates, provider, unusable, x509};
 
 /// Validity of the CA certificate: ten years.
 pub const AUTHORITY_DAYS: u32 = 3650;
-/// The default validity of other certificates. They also begin a day early, and Apple's systems accept 825 days in all.
+/// The default validity of other certificates. They also begin a day early, and Apple's systems accept 825 days in
+/// all.
 pub const CERTIFICATE_DAYS: u32 = 824;
 /// The names of the machine itself.
 const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
@@ -70,8 +71,8 @@ impl Authority {
         Ok((Authority::load("the new CA", &identity, now)?, identity))
     }
 
-    /// An existing authority, which another program may have created. Among several certificates, the last one for the key is
-    /// its own. `path` is their file, for errors.
+    /// An existing authority, which another program may have created. Among several certificates, the last one for the
+    /// key is its own. `path` is their file, for errors.
     pub fn load(path: &str, identity: &Identity, now: Timestamp) -> Result<Authority> {
         let key = KeyPair::from_pem(&identity.key).map_err(|error| {
             let advice = "it must be RSA, P-256, P-384 or Ed25519, without a password, as `openssl pkey -in FILE` prints it";
@@ -114,7 +115,8 @@ impl Authority {
         Ok(Identity { certificate, key: key.serialize_pem() })
     }
 
-    /// Checks a new certificate as the other side of a connection will. The authority may be limited to certain names, for example.
+    /// Checks a new certificate as the other side of a connection will. The authority may be limited to certain names,
+    /// for example.
     fn verify(&self, pem: &str, holder: Holder<'_>, now: Timestamp) -> Result<()> {
         let refused = |error: rustls::Error| {
             failed(format!("clients that trust the CA would refuse it: {error}"))

@@ -24,8 +24,8 @@ pub struct Expiry {
 }
 
 impl Expiry {
-    /// Reads the expiry of `certificate`. The verifier reports it in its error if the certificate is checked for a time
-    /// in the far future.
+    /// Reads the expiry of `certificate`. The verifier reports it in its error if the certificate is checked for a
+    /// time in the far future.
     pub fn of(setting: &'static str, certificate: &CertificateDer<'static>) -> Option<Expiry> {
         let mut roots = RootCertStore::empty();
         roots.add(certificate.clone()).ok()?;

@@ -29,7 +29,7 @@ pub use x509::names_of;
 /// HTTP/2 first: gRPC needs it.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
-/// The configurations in force.
+/// The TLS configurations in force. `renew` replaces each of them atomically, and readers take no lock.
 pub struct Tls {
     /// For clients; `None` if they connect unencrypted.
     pub clients: ArcSwapOption<Port>,

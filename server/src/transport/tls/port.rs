@@ -79,8 +79,8 @@ impl Port {
     }
 }
 
-/// Closes a connection after a failed handshake. If the server did not read the client's last bytes, the system would reset
-/// the connection, and the client would not get the alert with the reason.
+/// Closes a connection after a failed handshake. If the server did not read the client's last bytes, the system would
+/// reset the connection, and the client would not get the alert with the reason.
 async fn end(mut stream: TcpStream) {
     // The client may have disconnected.
     let _ = stream.shutdown().await;

@@ -1,4 +1,4 @@
-//! Reads the names in certificates. A peer's certificate is never judged here: rustls does that.
+//! Reads the names in certificates. A peer's certificate is never verified here: rustls does that.
 
 use std::net::IpAddr;
 

@@ -43,6 +43,7 @@ pub fn routes() -> Vec<Route> {
     ]
 }
 
+/// The body of a request that exports records.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Selection<'a> {

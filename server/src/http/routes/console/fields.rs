@@ -1,4 +1,5 @@
-//! The routes that describe the fields of a collection and how they are shown, and translate a typed query to a filter.
+//! The routes that describe the fields of a collection and how they are shown, and translate a typed query to a
+//! filter.
 
 use axum::http::Method;
 use blockdb::{Document, Result};
@@ -90,6 +91,7 @@ async fn layout(call: Call) -> Answer {
     .await
 }
 
+/// The body of a request that reads values as times.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Written {
@@ -115,6 +117,7 @@ async fn times(mut call: Call) -> Answer {
     .await
 }
 
+/// The body of a request that translates a typed query.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Body {

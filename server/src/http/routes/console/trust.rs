@@ -1,4 +1,5 @@
-//! Routes that describe how a collection is protected, what it has lost, and where a record is in its tree.
+//! Routes that describe how a collection is protected, which of its records were removed, and where a record is in its
+//! tree.
 
 use axum::http::Method;
 use blockdb::hosting::access::{Needs, Permission};
@@ -122,7 +123,7 @@ async fn describe(call: Call) -> Answer {
 fn trust_of(app: &App, name: &str) -> Result<Trust> {
     app.check("trust", Needs::Sight, name, None)?;
     let id = Hosted(&app.engine).collection(name)?.id;
-    // Failures name places and the collections of others.
+    // A failure can name storage locations, and the collections of other users.
     let principal = app.caller.as_ref().map(|caller| &caller.guard.principal);
     let is_operator = principal.is_none_or(|it| it.may_everywhere(Permission::Operate));
     let shown = |failure: Option<String>| {

@@ -51,6 +51,7 @@ pub fn routes() -> Vec<Route> {
     ]
 }
 
+/// The body of a request that looks for unusual hours.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Body<'a> {

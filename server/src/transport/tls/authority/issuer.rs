@@ -1,5 +1,5 @@
-//! Takes the name and the key identifier of an issuer from its certificate. Clients find the authority of a certificate by
-//! these two, so they must be equal to the byte.
+//! Takes the name and the key identifier of an issuer from its certificate. Clients find the authority of a
+//! certificate by these two, so they must be equal to the byte.
 
 use blockdb::{Result, Timestamp};
 use rcgen::{CertificateParams, DistinguishedName, DnType, DnValue, Issuer, KeyIdMethod, KeyPair};
@@ -10,7 +10,8 @@ use x509_cert::ext::pkix::{BasicConstraints, KeyUsage, SubjectKeyIdentifier};
 
 use crate::transport::tls::unusable;
 
-/// Returns the issuer with this certificate and key, if it may sign at `now`. `path` is the file of the certificate, for errors.
+/// Returns the issuer with this certificate and key, if it may sign at `now`. `path` is the file of the certificate,
+/// for errors.
 pub fn read(
     path: &str,
     certificate: &TbsCertificate,
