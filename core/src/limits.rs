@@ -12,8 +12,8 @@ pub const BATCH_RECORDS_MAX: usize = 100_000;
 pub const ERASURE_REASON_BYTES_MAX: usize = 1024;
 /// Size of the first segments of a ledger before compression, in bytes. Erasing one record rewrites its segment.
 pub const LEDGER_SEGMENT_BYTES: u64 = 8 << 20;
-/// How long a leader keeps log entries with erased documents for a node that lacks them, in seconds. A machine restarts
-/// within this time, so its node need not copy all data again.
+/// How long a leader keeps log entries with erased documents for a node that lacks them, in seconds. A machine
+/// restarts within this time, so its node need not copy all data again.
 pub const ERASURE_WAIT_S_DEFAULT: u32 = 900;
 /// Legal holds of a collection.
 pub const HOLDS_MAX: usize = 100;
@@ -39,14 +39,15 @@ pub const PAGE_BYTES_MAX: usize = 8 << 20;
 pub const DIFF_RECORDS_AT_ONCE: u64 = 25_000;
 /// Memory for sorting without an index. A larger sort needs a limit or an index.
 pub const SORT_BYTES_MAX: u64 = 64 << 20;
-/// Records that one query remembers to avoid duplicates. This needs at most 64 MiB, and much less for neighbouring records.
+/// Records that one query remembers to avoid duplicates. This needs at most 64 MiB, and much less for neighbouring
+/// records.
 pub const DISTINCT_RECORDS_MAX: usize = 2_000_000;
 /// The smallest memory budget that can process a batch of the maximum size in small pieces.
 pub const MEMORY_BYTES_MIN: u64 = 4 << 20;
 /// The leaves in the proof of a period. With their path and in base64, they fit into one response.
 pub const PERIOD_BYTES_MAX: usize = 2 << 20;
 /// Time limit for a program that holds a signing key. A hardware token that requires a touch
-/// answers faster, and a program that hangs must not block closing for longer.
+/// responds faster, and a program that hangs must not block closing for longer.
 pub const SIGNING_COMMAND_MS_MAX: u64 = 10_000;
 /// Bytes read from the output of such a program: a key line, a signature, or the start of an error
 /// message.
@@ -128,9 +129,11 @@ pub const FILTER_FAULTS_MAX: usize = 100;
 pub const INDEX_ELEMENTS_MAX: usize = 1000;
 /// All keys of one document in one index. An array multiplies the values of the other fields.
 pub const INDEX_KEYS_BYTES_MAX: usize = 1 << 20;
-/// The beginning of a word that a word index stores. Longer words are mostly hashes, which differ early. Part of the format.
+/// The beginning of a word that a word index stores. Longer words are mostly hashes, which differ early. Part of the
+/// format.
 pub const WORD_KEY_BYTES_MAX: usize = 32;
-/// Keys of one document in a word index, within [`INDEX_KEYS_BYTES_MAX`]. Every search reads a document with more. Part of the format.
+/// Keys of one document in a word index, within [`INDEX_KEYS_BYTES_MAX`]. Every search reads a document with more.
+/// Part of the format.
 pub const WORD_KEYS_MAX: usize = INDEX_KEYS_BYTES_MAX / WORD_KEY_BYTES_MAX;
 /// Fields of one sort. The same limit as for an index.
 pub const SORT_FIELDS_MAX: usize = 16;
@@ -138,29 +141,33 @@ pub const SORT_FIELDS_MAX: usize = 16;
 pub const GROUP_FIELDS_MAX: usize = 16;
 /// Sums and other values of each group of an aggregation.
 pub const AGGREGATE_VALUES_MAX: usize = 100;
-/// Memory for the groups of an aggregation in one pass over the records, with a small memory budget. The same limit as for a sort.
+/// Memory for the groups of an aggregation in one pass over the records, with a small memory budget. The same limit as
+/// for a sort.
 pub const AGGREGATE_BYTES_MIN: u64 = 64 << 20;
-/// With a larger budget, the groups may have one of so many parts of it.
+/// With a larger budget, the groups may use the budget divided by this number.
 pub const AGGREGATE_MEMORY_SHARE: u64 = 4;
 /// Passes of an aggregation over the records. Their time grows with the square of the number of groups.
 pub const AGGREGATE_PASSES_MAX: u64 = 64;
 /// Memory for the groups that an aggregation returns. They are sorted together, and returned as one list.
 pub const AGGREGATE_RESULT_BYTES_MAX: u64 = 256 << 20;
-/// Fields that the setting `columns` names or forbids, and columns that one query reads. It holds a stripe of each in memory.
+/// Fields that the setting `columns` names or forbids, and columns that one query reads. It holds a stripe of each in
+/// memory.
 pub const NAMED_COLUMNS_MAX: usize = 32;
 /// Paths of one projection.
 pub const PROJECTION_FIELDS_MAX: usize = 1000;
-/// Records that may be read to count what a query has left out, even if the query reads fewer. This takes a few milliseconds.
+/// Records that may be read to count the values that a query has skipped, even if the query reads fewer. This takes a
+/// few milliseconds.
 pub const LEFT_OUT_RECORDS_MIN: u64 = 20_000;
-/// Records of a sort that are examined for amounts and times as text: so many that it reads, and so many that it returns.
+/// Records of a sort that are examined for amounts and times as text: so many that it reads, and so many that it
+/// returns.
 pub const SORT_EXAMINED_MAX: u64 = 1000;
-/// Records whose names are compared with a field that a query has not met.
+/// Records whose field names are compared with a field that a query has found in no record.
 pub const NAMES_EXAMINED_MAX: usize = 100;
 /// What imports remember about a collection. Each revision of its descriptor contains a copy.
 pub const IMPORT_PROFILE_BYTES_MAX: usize = 256 << 10;
 /// The setting `time_format`. It is interpreted for each value.
 pub const TIME_FORMAT_BYTES_MAX: usize = 100;
-/// Fields of a filter whose unfit values are counted. Each needs a query of its own.
+/// Fields of a filter whose type mismatches are counted. Each needs a query of its own.
 pub const NOTED_FIELDS_MAX: usize = 16;
 /// Ranges that a plan reads in one index. A whole `$in` list can become single points.
 pub const PLAN_RANGES_MAX: usize = FILTER_VALUES_MAX;
@@ -239,7 +246,8 @@ pub const CLOCK_GAP_MS_MAX: i64 = 2 * 24 * 3_600_000;
 pub const CLOCK_DOUBT_MS: i64 = 24 * 3_600_000;
 /// A longer gap stays doubted until a user confirms the clock. A yearly job needs no confirmation.
 pub const CLOCK_UNCONFIRMED_MS_MAX: i64 = 400 * 24 * 3_600_000;
-/// The longest minimum age of records: a hundred years. It cannot be lowered, so a mistyped number would last for ever.
+/// The longest minimum age of records: a hundred years. It cannot be lowered, so a mistyped number would last for
+/// ever.
 pub const RETAIN_MIN_DAYS_MAX: u64 = 36_525;
 /// A longer minimum needs a confirmation. Most laws on bookkeeping require at most ten years.
 pub const RETAIN_MIN_UNCONFIRMED_DAYS_MAX: u64 = 3_660;

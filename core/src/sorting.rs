@@ -1,6 +1,6 @@
-//! Sorts for short lists and rare paths. The compiler generates the standard library's sort again for each call, with 5 to
-//! 10 KB of code. These sorts share one copy, and pay with an allocation and a dynamic call for each comparison. So code
-//! that sorts for each record uses the standard library.
+//! Sorts for short lists and rare paths. The compiler generates the standard library's sort again for each call, with
+//! 5 to 10 KB of code. These sorts share one copy, and pay with an allocation and a dynamic call for each comparison.
+//! So code that sorts for each record uses the standard library.
 
 use std::cmp::Ordering;
 

@@ -243,7 +243,7 @@ fn missing(what: &str, name: &str) -> Error {
     Error::new(Code::NotFound, format!("there is no {what} {name:?}"))
 }
 
-/// Executes `act` for `actor`. The caller must have checked the permission `grant`.
+/// Executes `request` for `actor`. The caller must have checked the permission `grant`.
 pub fn carry_out(database: &Database, act: &AccessRequest, actor: &Actor) -> Result<Answer> {
     database.check_open()?;
     let manager = || Manager::begin(database, actor);
@@ -306,6 +306,7 @@ fn tenant_info(database: &Database, tenant: &Tenant) -> TenantInfo {
 /// Changes tokens, roles and tenants, one change at a time.
 pub(super) struct Manager<'a> {
     database: &'a Database,
+    /// Excludes other changes of access until it is dropped.
     turn: shard::commit::acts::Act<'a>,
 }
 
@@ -331,6 +332,7 @@ impl<'a> Manager<'a> {
         self.turn.record_system(&format!("{prefix}{name}"), &body)
     }
 
+    /// Validates `new`, and generates a token. Returns its text and its record, which is not stored yet.
     pub fn prepare_token(&self, new: &NewToken) -> Result<(String, StoredToken)> {
         check_name(&new.name)?;
         let table = self.table()?;

@@ -1,4 +1,5 @@
-//! Creates administrators for anyone who has the files of a database. The token goes into a file that only its owner can read.
+//! Creates administrators for anyone who has the files of a database. The token goes into a file that only its owner
+//! can read.
 
 use std::path::{Path, PathBuf};
 

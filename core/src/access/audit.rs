@@ -120,7 +120,7 @@ impl<'a> Event<'a> {
 pub struct AuditLog {
     /// The database whose collection `_audit` gets the events.
     database: Arc<Database>,
-    /// Counts the repetitions of recent refusals and failures. `is_any_full` changes only under
+    /// Counts the repetitions of recent refusals and failures. `is_any_throttled` changes only under
     /// this lock, which is released before an event is stored.
     repeats: Mutex<Repeats>,
     /// Whether calls of a user are refused because of its many events.
@@ -141,8 +141,8 @@ impl AuditLog {
         }
     }
 
-    /// Whether the keys of a collection are personal. Events must not contain such keys, because they are never erased.
-    /// `None` if this node does not know the collection.
+    /// Whether the keys of a collection are personal. Events must not contain such keys, because they are never
+    /// erased. `None` if this node does not know the collection.
     pub(super) fn has_personal_keys(&self, collection: &str) -> Option<bool> {
         let state = self.database.shard.snapshot();
         let own = state.by_name(collection).ok().map(|view| view.collection.has_personal_keys);
@@ -167,14 +167,14 @@ impl AuditLog {
         self.database.shard.env.host.clock.monotonic_us()
     }
 
-    /// Records an event. When this returns, the event is as durable as any record. In a cluster, a node that is not the
-    /// leader sends the event to the leader, which stores it.
+    /// Records an event. When this returns, the event is as durable as any record. In a cluster, a node that is not
+    /// the leader sends the event to the leader, which stores it.
     pub fn note(&self, event: &Event<'_>) -> Result<()> {
         self.pass_on(event.to_document()?, event.user)
     }
 
-    /// Records that an operation has succeeded. If that fails, the caller must not conclude that the operation has failed.
-    /// So this is only an error if the log may lack its start too.
+    /// Records that an operation has succeeded. If that fails, the caller must not conclude that the operation has
+    /// failed. So this is only an error if the log may lack its start too.
     pub fn note_done(&self, event: &Event<'_>) -> Result<()> {
         match self.note(&Event { outcome: Outcome::Done, ..event.clone() }) {
             Err(error) if self.has_failed(event) => {
@@ -227,8 +227,8 @@ impl AuditLog {
         patience::within(patience::limited(WAIT_MS), store).map(drop)
     }
 
-    /// Records a refused or failed operation, unless an equal event was recorded less than a minute ago. Returns whether
-    /// it was recorded.
+    /// Records a refused or failed operation, unless an equal event was recorded less than a minute ago. Returns
+    /// whether it was recorded.
     pub fn note_once(&self, event: &Event<'_>) -> Result<bool> {
         // The event must not count as recorded if the operation runs again on another thread.
         quick::check()?;
@@ -252,8 +252,8 @@ impl AuditLog {
         self.repeats.lock().has(&failed, self.now_us())
     }
 
-    /// Fails with `rate_limited` if too many different operations of `user` were refused or have failed within the last
-    /// minute.
+    /// Fails with `rate_limited` if too many different operations of `user` were refused or have failed within the
+    /// last minute.
     pub fn check_user(&self, user: &str) -> Result<()> {
         match self.is_any_full.load(Ordering::Relaxed) {
             true => self.repeats.lock().check(user, self.now_us()),
@@ -261,8 +261,8 @@ impl AuditLog {
         }
     }
 
-    /// Records the number of repetitions of each event that was recorded more than a minute ago. With `ends`, which means
-    /// that the server shuts down, it does this for all events.
+    /// Records the number of repetitions of each event that was recorded more than a minute ago. With `is_shutdown`,
+    /// it does this for all events.
     pub fn note_repeated(&self, ends: bool) -> Result<()> {
         let now_us = self.now_us();
         let due = {

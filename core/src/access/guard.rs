@@ -64,13 +64,13 @@ impl Guard {
         }
     }
 
-    /// Fails with `permission_denied` if the caller has no right to an operation. The error does not reveal whether the
-    /// collection exists.
+    /// Fails with `permission_denied` if the caller has no right to an operation. The error does not reveal whether
+    /// the collection exists.
     pub fn check(&self, operation: &str, needs: Needs, collection: Option<&str>) -> Result<()> {
         self.check_key(operation, needs, collection, None)
     }
 
-    /// Like [`Guard::check`], for an operation on one record.
+    /// Like [`AccessGuard::check`], for an operation on one record.
     pub fn check_key(
         &self,
         operation: &str,
@@ -137,7 +137,7 @@ impl Guard {
         self.recorded_on(operation, object, Part::default(), act)
     }
 
-    /// [`Guard::recorded`] for an operation on a part of a collection, which its events name.
+    /// [`AccessGuard::run_audited`] for an operation on a part of a collection, which its events name.
     pub fn recorded_on<T>(
         &self,
         operation: &str,
@@ -158,8 +158,8 @@ impl Guard {
     ) -> Result<()> {
         self.audit.check_user(&self.principal.name)?;
         let begun = Event { index, hold, ..self.event(operation, object, Outcome::Begun) };
-        // If an equal operation has failed within the last minute, its event names this one, too. Then only a success is
-        // recorded, so that a client that repeats a failing call does not fill the log.
+        // If an equal operation has failed within the last minute, its event names this one, too. Then only a success
+        // is recorded, so that a client that repeats a failing call does not fill the log.
         if self.audit.has_failed(&begun) { Ok(()) } else { self.audit.note(&begun) }
     }
 
@@ -193,8 +193,8 @@ impl Guard {
         may(Permission::Read) || may(Permission::Follow)
     }
 
-    /// Fails unless [`Guard::may_see_documents`]. An operation needs this if its proofs list documents, because `prove` alone only
-    /// opens records whose keys the caller knows.
+    /// Fails unless [`AccessGuard::may_see_documents`]. An operation needs this if its proofs list documents, because
+    /// `prove` alone only opens records whose keys the caller knows.
     pub fn check_listing(&self, operation: &str, name: &str) -> Result<()> {
         match self.may_see_documents(name) {
             true => Ok(()),

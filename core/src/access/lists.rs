@@ -1,6 +1,5 @@
-//! Long lists of tokens, roles and tenants. A server returns them in parts, and a part continues after the last name of
-//! the previous one. So the server stores nothing between two parts, and an item that exists all the time is returned
-//! exactly once.
+//! Pagination of tokens, roles and tenants. A page continues after the last name of the previous one. So the server
+//! stores nothing between two pages, and an item that exists all the time is returned exactly once.
 
 use serde::Serialize;
 
@@ -34,8 +33,8 @@ impl Answer {
         }
     }
 
-    /// Shortens the list to `items_max` items, and to fewer if their JSON has more than `bytes_max` bytes. At least one
-    /// item remains. Returns the name of the last one if others were removed.
+    /// Shortens the list to `items_max` items, and to fewer if their JSON has more than `bytes_max` bytes. At least
+    /// one item remains. Returns the name of the last one if others were removed.
     pub fn shorten(&mut self, items_max: usize, bytes_max: usize) -> Option<String> {
         match self {
             Answer::Issued(_) => None,
@@ -54,7 +53,7 @@ impl Answer {
         }
     }
 
-    /// Appends the next part of the same list.
+    /// Appends the next page of the same list.
     pub fn append(&mut self, next: Answer) -> Result<()> {
         match (self, next) {
             (Answer::Tokens(tokens), Answer::Tokens(next)) => tokens.extend(next),
@@ -80,7 +79,7 @@ fn roles_after(mut roles: Vec<RoleInfo>, last: &str) -> Vec<RoleInfo> {
     }
 }
 
-/// Shortens `list` as [`Answer::shorten`] does. Returns whether items were removed.
+/// Shortens `list` as [`AccessResponse::shorten`] does. Returns whether items were removed.
 fn shorten<T: Serialize>(list: &mut Vec<T>, items_max: usize, bytes_max: usize) -> bool {
     let mut bytes = 0;
     let fitting = list.iter().take(items_max).take_while(|item| {

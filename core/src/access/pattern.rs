@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use crate::collection::name::{is_reserved, validate_name};
 use crate::error::{Error, Result};
 
-/// Selects the collections of a right. `*` does not include the database's own collections, whose names begin with `_`.
+/// Selects the collections of a right. `*` does not include the database's own collections, whose names begin with
+/// `_`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Pattern(String);

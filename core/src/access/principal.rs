@@ -53,8 +53,7 @@ impl Principal {
         self.rights.iter().any(|right| right.on.covers(name)) || self.may(Permission::Read, name)
     }
 
-    /// Whether the caller may use an operation with these needs on `collection`, or on the whole database if it is
-    /// `None`.
+    /// Whether the caller meets `requirement` in `collection`, or in the whole database if it is `None`.
     pub fn has(&self, needs: Needs, collection: Option<&str>) -> bool {
         match (needs, collection) {
             (Needs::Login, _) => true,

@@ -75,6 +75,7 @@ pub(super) struct StoredTenant {
     pub removed: bool,
 }
 
+/// A token, and the rights that its roles give it.
 struct Known {
     stored: StoredToken,
     principal: Arc<Principal>,
@@ -227,9 +228,9 @@ pub struct Registry {
     table: ArcSwap<Table>,
 }
 
-/// The time at which tokens are judged, in microseconds since the epoch. The time of commits follows jumps of the wall
-/// clock slowly. After a pause of the machine, such a jump is right. So a token has expired as soon as either clock is
-/// past its end.
+/// The time with which the expiry of tokens is compared, in microseconds since the epoch. The commit clock follows
+/// jumps of the wall clock slowly, but after a pause of the machine such a jump is right. So a token has expired as
+/// soon as either clock is past its end.
 pub(super) fn latest_us(shard: &Shard) -> i64 {
     shard.env.times.now_us().max(shard.env.host.clock.wall_us())
 }
@@ -304,7 +305,7 @@ impl Registry {
     }
 }
 
-/// Creates a token with the properties of `of`. Returns its text and its record.
+/// Creates a token with the properties of `template`. Returns its text and its record.
 pub(super) fn issue(shard: &Shard, of: StoredToken) -> (String, StoredToken) {
     let (text, TokenId(id), hash) = token::make(&*shard.env.host.random);
     (text, StoredToken { id, hash, ..of })

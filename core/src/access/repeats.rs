@@ -1,7 +1,7 @@
 //! Limits the events of refused and failed operations. Events cannot be deleted, so a client that repeats such calls
 //! must not fill the audit log. Equal events within a minute are recorded once, with their number. After too many
-//! different ones, the next calls of the user are refused unseen until the minute is over. So each operation that was
-//! examined has an event.
+//! different ones, the user is throttled: its calls are refused without a check until the minute is over. So each
+//! operation that was checked has an event.
 
 use std::collections::HashMap;
 
@@ -34,7 +34,7 @@ impl Recorded {
 #[derive(Debug, Default)]
 struct Recent {
     kinds: HashMap<String, Recorded>,
-    /// Number of calls that were refused unseen.
+    /// Number of calls that were refused without a check, because the user was throttled.
     unseen: u64,
 }
 
@@ -106,7 +106,8 @@ impl Repeats {
         Err(Error::new(Code::RateLimited, detail))
     }
 
-    /// Removes the events that are no longer recent, or all of them with `ends`. Returns those that were repeated.
+    /// Removes the events that are no longer recent, or all of them with `is_shutdown`. Returns those that were
+    /// repeated.
     pub fn take_due(&mut self, now_us: u64, ends: bool) -> Result<Vec<Due>> {
         let mut due = Vec::new();
         for (user, recent) in &mut self.0 {

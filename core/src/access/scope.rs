@@ -7,12 +7,12 @@ use super::registry::Table;
 use crate::database::Database;
 use crate::error::{Code, Error, Result};
 
-/// Returns the patterns of the collections that belong to `tenant`, match one of `on`, and in which the caller has
-/// `permission`. `None` and an empty `on` do not limit them, and neither does a caller without a guard. `database` must be
-/// group 0 if a tenant is named.
+/// Returns the patterns of the collections that belong to `tenant`, match one of `requested`, and in which the caller
+/// has `permission`. `None` and an empty list do not limit them, and neither does a caller without a guard. `database`
+/// must be group 0 if a tenant is named.
 ///
-/// Errors: `permission_denied` if the caller has the permission in none of these collections; `not_found` for an unknown
-/// tenant; `invalid_argument` if `on` is outside of the tenant.
+/// Errors: `permission_denied` if the caller has the permission in none of these collections; `not_found` for an
+/// unknown tenant; `invalid_argument` if `requested` is outside of the tenant.
 pub fn permitted_patterns(
     database: &Database,
     guard: Option<&Guard>,

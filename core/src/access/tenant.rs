@@ -45,7 +45,7 @@ impl Room {
     /// The quota of callers without a tenant, which is unlimited.
     pub const ALL: Room = Room { records: u64::MAX, bytes: u64::MAX };
 
-    /// Fails with `storage_full` if there is no room for this many records with documents of `bytes`.
+    /// Fails with `storage_full` if this many records with documents of `bytes` exceed the quota.
     pub fn check(self, records: u64, bytes: u64) -> Result<()> {
         let limits =
             [("records", records, self.records), ("bytes of documents", bytes, self.bytes)];
@@ -72,7 +72,7 @@ pub fn usage_in_group(database: &Database, name: &str, prefix: &str) -> Usage {
 }
 
 impl Tenant {
-    /// Counts the tenant's data. That in other groups of a cluster was counted a moment ago.
+    /// Counts the tenant's data. For other groups of a cluster, it uses a recent count.
     pub fn usage(&self, database: &Database) -> Usage {
         let own = usage_in_group(database, &self.name, self.on.prefix().unwrap_or_default());
         let counted = database.shard.current().light.is_none().then_some(database.shard.env.group);
@@ -100,7 +100,7 @@ impl Tenant {
         }
     }
 
-    /// Fails with `storage_full` if the tenant has no room for a record in another collection, or too many collections.
+    /// Fails with `storage_full` if the tenant has used up its quota, or has too many collections.
     pub fn check_collection(&self, database: &Database) -> Result<()> {
         self.room(database)?;
         let Some(max) = self.records_max else { return Ok(()) };

@@ -15,7 +15,7 @@ type Page = [u8; PAGE_BYTES];
 
 static ZEROS: Page = [0; PAGE_BYTES];
 
-/// File content. After `cut`, all bytes at and beyond `len` are zero or have no page.
+/// File content. After `set_len`, all bytes at and beyond `len` are zero or have no page.
 #[derive(Clone, Default)]
 pub(super) struct Content {
     /// The pages in the order of the file; `None` reads as zeros. A write copies the list and the

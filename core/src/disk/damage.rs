@@ -1,5 +1,5 @@
-//! Damaged files that were found while a database is in use. Readers note them here, and a worker rebuilds those that
-//! can be rebuilt. Health reports list all of them.
+//! Damaged files that were found while a database is in use. Readers report them here, and a worker rebuilds those
+//! that can be rebuilt. Health reports list all of them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -41,13 +41,15 @@ type Listener = Arc<dyn Fn() + Send + Sync>;
 /// The damaged files of a database.
 #[derive(Default)]
 pub struct Damages {
+    /// The damaged files, oldest first. Lock order: this mutex, then `handed_out`.
     found: Mutex<Vec<Damage>>,
-    /// Whether `found` has files that [`Damages::take_new`] has not returned yet.
+    /// Whether `files` has entries that [`DamageRegistry::take_new`] has not returned yet.
     is_new: AtomicBool,
-    /// The files returned by [`Damages::take_new`].
+    /// The files returned by [`DamageRegistry::take_new`].
     taken: Mutex<Vec<PathBuf>>,
+    /// Called after each new damage, without any lock held.
     listener: Mutex<Option<Listener>>,
-    /// The number of corrected places in each file of a ledger.
+    /// The number of corrected errors in each file of a ledger.
     corrected: Mutex<BTreeMap<PathBuf, u64>>,
 }
 
@@ -101,7 +103,7 @@ impl Damages {
         next.cloned()
     }
 
-    /// Whether [`Damages::take_new`] may return a file.
+    /// Whether [`DamageRegistry::take_new`] may return a file.
     pub fn has_new(&self) -> bool {
         self.is_new.load(Ordering::Acquire)
     }
@@ -127,12 +129,12 @@ impl Damages {
         self.found.lock().clone()
     }
 
-    /// Counts places of `file` whose wrong bytes were corrected.
+    /// Counts errors in `file` that were corrected.
     pub fn note_corrected(&self, file: &Path, places: u64) {
         *self.corrected.lock().entry(file.to_owned()).or_default() += places;
     }
 
-    /// The number of corrected places in the files below `dir`.
+    /// The number of corrected errors in the files below `dir`.
     pub fn corrected_in(&self, dir: &Path) -> u64 {
         self.corrected
             .lock()

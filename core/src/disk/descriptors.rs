@@ -1,7 +1,8 @@
 //! Notices that a process has closed all its file descriptors, as a program does when it becomes a daemon.
 //!
-//! The first runtime of tokio opens a socket for signals, and each later runtime reads from its descriptor. If the program has
-//! closed that socket and reuses the descriptor, a new runtime would take data from a connection of the program.
+//! The first runtime of tokio opens a socket for signals, and each later runtime reads from its descriptor. If the
+//! program has closed that socket and reuses the descriptor, a new runtime would take data from a connection of the
+//! program.
 
 use std::io;
 

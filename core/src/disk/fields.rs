@@ -1,4 +1,4 @@
-//! Values in binary files and log entries. They are little-endian and follow each other without gaps.
+//! Binary encoding of values in files and log entries. They are little-endian and follow each other without gaps.
 
 use std::collections::BTreeMap;
 

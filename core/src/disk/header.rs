@@ -42,7 +42,7 @@ pub enum FileKind {
     Column = 9,
     /// The sorted entries of some leaves in one map.
     Run = 10,
-    /// How far an audit of statements has come.
+    /// The progress of an audit of map commitments.
     Audit = 11,
 }
 
@@ -128,7 +128,7 @@ impl FileHeader {
         self.check_with(0, bytes, path).map(drop)
     }
 
-    /// Like [`FileHeader::check`], for a reader that supports the incompatible features `known`.
+    /// Like [`FileHeader::check`], for a reader that knows the incompatible features `supported`.
     /// Returns the features that the file uses.
     pub fn check_with(&self, known: u32, bytes: &[u8; HEADER_BYTES], path: &Path) -> Result<u32> {
         let sum = u32::from_le_bytes(bytes[60..].try_into().expect("four bytes"));
@@ -169,7 +169,7 @@ impl FileHeader {
         self.read_with(0, file, path).map(drop)
     }
 
-    /// Like [`FileHeader::read`], for a reader that supports the incompatible features `known`.
+    /// Like [`FileHeader::read`], for a reader that knows the incompatible features `supported`.
     pub fn read_with(&self, known: u32, file: &dyn VfsFile, path: &Path) -> Result<u32> {
         let mut bytes = [0; HEADER_BYTES];
         let read = file.read_exact_at(&mut bytes, 0);

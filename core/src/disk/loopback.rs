@@ -1,6 +1,8 @@
-//! What replaces the Unix socket of a shared folder on Windows (`database/guests.rs`): a port that only processes of this
-//! machine reach. Every user can connect to it. So the owner writes the port and a new secret into a private file, and both
-//! sides prove that they have the secret. This also detects a foreign process that has got the port of a killed owner.
+//! On Windows, a loopback port replaces the Unix socket of a shared folder (`database/guests.rs`). Only processes of
+//! this
+//! machine reach it, but every user can connect. So the owner writes the port and a new secret into a private file,
+//! and both sides prove that they have the secret. This also detects a foreign process that has got the port of a
+//! killed owner.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};

@@ -1,5 +1,5 @@
-//! Files in memory, for databases that end with their process or earlier. Only the paths below one root are in memory. All
-//! others belong to another file system, so a database in memory can write a backup to a disk.
+//! Files in memory, for databases that end with their process or earlier. Only the paths below one root are in memory.
+//! All others belong to another file system, so a database in memory can write a backup to a disk.
 //!
 //! There is nothing to sync. The memory of a file is free when the file is removed and no longer open.
 
@@ -23,7 +23,7 @@ pub struct MemoryVfs {
     root: PathBuf,
     /// The file system for all paths outside of `root`.
     others: Arc<dyn Vfs>,
-    /// `None` after [`Vfs::free_memory`].
+    /// The directory tree. `None` after [`Vfs::free_memory`]. The mutex does not guard the content of files.
     folders: Mutex<Option<Folders>>,
 }
 
@@ -45,7 +45,7 @@ struct Node {
 }
 
 impl MemoryVfs {
-    /// Creates an empty folder `root` in memory. All other paths belong to `others`.
+    /// Creates an empty folder `root` in memory. All other paths belong to `fallback`.
     pub fn new(root: impl Into<PathBuf>, others: Arc<dyn Vfs>) -> Self {
         let root = root.into();
         let folders = HashMap::from([(root.clone(), BTreeMap::new())]);

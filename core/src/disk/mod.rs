@@ -52,7 +52,7 @@ pub struct DirEntry {
     pub is_dir: bool,
 }
 
-/// What tells a folder from a copy of it under the same path.
+/// Distinguishes a folder from a copy of it under the same path.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Birth {
     /// A text that stays the same as long as the folder exists on this machine.
@@ -103,7 +103,7 @@ pub trait Vfs: Send + Sync + Debug {
     fn identity(&self, _folder: &Path) -> Option<PathBuf> {
         None
     }
-    /// What tells an existing folder from its copies.
+    /// Returns the values that distinguish an existing folder from its copies.
     fn birth(&self, _folder: &Path) -> io::Result<Birth> {
         Ok(Birth::default())
     }
@@ -148,11 +148,11 @@ pub trait VfsFile: Send + Sync + Debug {
     /// Advises the system to drop synced data of this file from its cache. This changes no data,
     /// and a system may ignore it.
     fn drop_cache(&self) {}
-    /// Announces that each of the next writes is synced at once. The system can then write small ones without its cache,
-    /// which is faster. This changes no data, and a system may ignore it.
+    /// Announces that each of the next writes is synced at once. The system can then write small ones without its
+    /// cache, which is faster. This changes no data, and a system may ignore it.
     fn expect_syncs(&self) {}
-    /// For a file whose content is in an archive: the end of the piece with the byte at `offset`. Reading further costs another
-    /// request. `None` for all offsets of other files.
+    /// For a file whose content is in an archive: the end of the piece with the byte at `offset`. Reading further
+    /// costs another request. `None` for all offsets of other files.
     fn request_end(&self, _offset: u64) -> Option<u64> {
         None
     }
@@ -176,7 +176,8 @@ pub trait VfsFile: Send + Sync + Debug {
 /// The lock of a database folder. Dropping it releases the lock.
 pub trait VfsLock: Send + Sync + Debug {}
 
-/// The text that the holder of a lock has written into its file. It is empty while the holder takes or releases the lock.
+/// The text that the holder of a lock has written into its file. It is empty while the holder takes or releases the
+/// lock.
 #[derive(Debug)]
 pub struct LockHolder(String);
 

@@ -42,7 +42,7 @@ pub struct FilePool {
     opened: Condvar,
     /// Damage that was found in the files.
     damages: Damages,
-    /// Has the content of the files that are only stubs.
+    /// The archive with the content of those files that are only stubs on the local disk.
     archive: OnceLock<Arc<Archive>>,
 }
 
@@ -196,7 +196,8 @@ impl FilePool {
         Ok(file)
     }
 
-    /// Closes idle handles, least recently used first, until at most `count` are open under the limit.
+    /// Closes idle handles, least recently used first, until at most `open_max` are open in all pools that share the
+    /// limit.
     fn close_idle(&self, count: usize) {
         match &self.shared {
             Some(shared) => shared.close_idle(count),
@@ -204,7 +205,7 @@ impl FilePool {
         }
     }
 
-    /// Closes idle handles of this pool, least recently used first, until at most `count` are open.
+    /// Closes idle handles of this pool, least recently used first, until at most `open_max` are open.
     fn close_own_idle(&self, count: usize) {
         let closed = self.state.lock().take_idle(count);
         drop(closed);
@@ -254,8 +255,8 @@ impl State {
         self.files.len() + self.opening.len() + leaving
     }
 
-    /// Removes idle handles until at most `count` are open. If any has to be closed, an eighth of
-    /// the pool is closed too, so that the search is not repeated at every miss.
+    /// Removes idle handles until at most `open_max` are open. If any has to be closed, an eighth of the pool is
+    /// closed too, so that the search is not repeated at every miss.
     fn take_idle(&mut self, count: usize) -> Vec<Arc<dyn VfsFile>> {
         let excess = self.open_count().saturating_sub(count);
         if excess == 0 {

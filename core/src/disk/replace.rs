@@ -18,8 +18,8 @@ pub fn temporary_path(path: &Path) -> PathBuf {
     name.into()
 }
 
-/// Replaces or creates a file durably. After an error, the file has either its old or its new content, and this may not
-/// be durable. [`Replacement`] has options.
+/// Replaces or creates a file durably. After an error, the file has either its old or its new content, and this may
+/// not be durable. [`FileReplacement`] has options.
 pub fn replace_file(vfs: &dyn Vfs, path: &Path, bytes: &[u8]) -> Result<()> {
     Replacement::of(path).write(vfs, bytes)
 }
@@ -46,7 +46,7 @@ pub enum Synced {
     Nothing,
 }
 
-/// The replacement of one file. The defaults are [`Readers::All`], [`Synced::All`] and [`temporary_path`].
+/// The replacement of one file. The defaults are [`FileReaders::All`], [`ReplaceSync::All`] and [`temporary_path`].
 #[derive(Clone, Debug)]
 #[must_use = "only `write` changes the file"]
 pub struct Replacement<'a> {

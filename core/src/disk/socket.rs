@@ -22,13 +22,13 @@ const WAITING_MAX: i32 = 128;
 /// How long a thread waits for [`SOCKETS`]. Others hold it for less than a microsecond.
 const LOCKED_WITHIN: Duration = Duration::from_millis(20);
 
-/// The descriptors of the sockets between owners and guests, with their inodes. Entries of closed sockets stay until their
-/// descriptor is used for another one.
+/// The descriptors of the sockets between owners and local clients, with their inodes. Entries of closed sockets stay
+/// until their descriptor is used for another one.
 static SOCKETS: Mutex<BTreeMap<RawFd, u64>> = Mutex::new(BTreeMap::new());
 
-/// Creates the socket in the folder `dir`, whose lock this process must hold. Replaces one that a killed process has left.
-/// `dir` must be absolute. The users who can write to the lock file can connect, or only its own user if the socket
-/// `is_private`.
+/// Creates the socket in the folder `dir`, whose lock this process must hold. Replaces one that a killed process has
+/// left. `dir` must be absolute. The users who can write to the lock file can connect, or only its own user if the
+/// socket `is_private`.
 pub fn listen(dir: &Path, is_private: bool) -> io::Result<UnixListener> {
     remove(dir)?;
     let socket = new_socket()?;
@@ -39,8 +39,8 @@ pub fn listen(dir: &Path, is_private: bool) -> io::Result<UnixListener> {
     Ok(UnixListener::from(socket))
 }
 
-/// Gives `socket` the user, the group and the mode of `lock`, as far as this process may. It calls `lchown` only where that is
-/// necessary, because the sandbox of a service can end the process for it.
+/// Gives `socket` the user, the group and the mode of `lock`, as far as this process may. It calls `lchown` only where
+/// that is necessary, because the sandbox of a service can end the process for it.
 fn copy_rights(lock: &Path, socket: &Path, is_private: bool) -> io::Result<()> {
     let wanted = rustix::fs::stat(lock)?;
     let found = rustix::fs::lstat(socket)?;
@@ -53,7 +53,8 @@ fn copy_rights(lock: &Path, socket: &Path, is_private: bool) -> io::Result<()> {
         0o606
     };
     rustix::fs::chmod(socket, Mode::from_raw_mode(wanted.st_mode) & Mode::from_raw_mode(allowed))?;
-    // Only root can give a file away. Otherwise, or if this is refused, the user of the lock connects as a member of its group.
+    // Only root can give a file away. Otherwise, or if this is refused, the user of the lock connects as a member of
+    // its group.
     if found.st_uid == 0 && wanted.st_uid != 0 {
         let _ = lchown(socket, Some(wanted.st_uid), None);
     }
@@ -78,7 +79,7 @@ pub fn remove(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Adds a socket to those that [`inherited`] returns.
+/// Adds a socket to those that [`take_inherited`] returns.
 #[allow(clippy::unnecessary_cast, reason = "the type of an inode depends on the system")]
 pub fn register(socket: impl AsFd) -> io::Result<()> {
     let inode = rustix::fs::fstat(&socket)?.st_ino as u64;
@@ -89,8 +90,9 @@ pub fn register(socket: impl AsFd) -> io::Result<()> {
     Ok(())
 }
 
-/// For a process that was just forked: the descriptors and inodes of the sockets of its parent. The caller must close each
-/// descriptor that still is a socket with this inode. Otherwise the other processes would not notice the end of the parent.
+/// For a process that was just forked: the descriptors and inodes of the sockets of its parent. The caller must close
+/// each descriptor that still is a socket with this inode. Otherwise the other processes would not notice the end of
+/// the parent.
 pub fn inherited() -> BTreeMap<RawFd, u64> {
     // A thread of the parent may have held the mutex during the fork.
     SOCKETS.try_lock().map(|mut sockets| std::mem::take(&mut *sockets)).unwrap_or_default()
@@ -100,15 +102,15 @@ fn new_socket() -> io::Result<OwnedFd> {
     let socket = rustix::net::socket(AddressFamily::UNIX, SocketType::STREAM, None)?;
     rustix::io::fcntl_setfd(&socket, FdFlags::CLOEXEC)?;
     register(&socket)?;
-    // Otherwise a write to a process that has ended could end this one. Accepted connections inherit this. On Linux, writes
-    // have a flag for it.
+    // Otherwise a write to a process that has ended could end this one. Accepted connections inherit this. On Linux,
+    // writes have a flag for it.
     #[cfg(target_vendor = "apple")]
     rustix::net::sockopt::set_socket_nosigpipe(&socket, true)?;
     Ok(socket)
 }
 
-/// Calls `act` with the address of the socket. An address has about a hundred bytes. If the path is longer, `act` gets an
-/// address through a link to the folder, which exists only during this call.
+/// Calls `action` with the address of the socket. An address has about a hundred bytes. If the path is longer,
+/// `action` gets an address through a link to the folder, which exists only during this call.
 fn with_address(
     dir: &Path,
     act: impl Fn(&SocketAddrUnix) -> rustix::io::Result<()>,

@@ -10,7 +10,8 @@ pub(crate) fn put(out: &mut Vec<u8>, mut value: u64) {
     out.push(value as u8);
 }
 
-/// Reads the number at `*at` and advances `*at` past it. Returns `None` if it is incomplete or exceeds 64 bits.
+/// Reads the number at `*offset` and advances `*offset` past it. Returns `None` if it is incomplete or exceeds 64
+/// bits.
 #[inline(always)]
 pub(crate) fn get(bytes: &[u8], at: &mut usize) -> Option<u64> {
     match bytes.get(*at) {

@@ -1,13 +1,14 @@
-//! The pause before a batch is taken from a queue. The callers of the last batch have just been answered. Without the
-//! pause, their next requests would miss this batch.
+//! The delay before a batch is taken from a queue. The callers of the last batch have just got their responses.
+//! Without the delay, their next requests would miss this batch.
 
 use super::sync::thread;
 
-/// Maximum length of the pause. On a busy processor, other threads can run for milliseconds before `yield_now` returns.
+/// Maximum length of the pause. On a busy processor, other threads can run for milliseconds before `yield_now`
+/// returns.
 const PAUSE_US_MAX: u64 = 5_000;
 
-/// Lets other threads run until `expected` requests wait, until `tries_max` attempts in a row bring no request, or until
-/// the pause has its maximum length. `waiting` returns the length of the queue, and `now_us` a monotonic time.
+/// Lets other threads run until `expected` requests wait, until `tries_max` attempts in a row bring no request, or
+/// until the pause has its maximum length. `now_us` returns a monotonic time.
 pub fn gather(
     expected: usize,
     tries_max: usize,
@@ -37,8 +38,8 @@ mod tests {
 
     use super::*;
 
-    /// Returns how often the queue was looked at. Its length is `length(looks)`. Other threads run for `look_us` before
-    /// each look.
+    /// Returns how often the queue was polled. Its length is `length(polls)`. Other threads run for `poll_us` before
+    /// each poll.
     fn looks(tries_max: usize, look_us: u64, length: fn(usize) -> usize) -> usize {
         let looks = Cell::new(0);
         let waiting = || {

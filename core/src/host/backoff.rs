@@ -11,7 +11,7 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// Pauses that begin with `first` and never exceed `longest`.
+    /// Pauses that begin with `initial` and never exceed `max`.
     pub const fn new(first: Duration, longest: Duration) -> Self {
         assert!(!first.is_zero(), "a pause of zero never grows");
         assert!(first.as_nanos() <= longest.as_nanos(), "the first pause is the shortest");

@@ -1,8 +1,8 @@
 //! Seeded defects, which test the test suites (`cargo xtask soak bugs`). `core/bugs.txt` lists them.
 //!
-//! They exist only in a build with `cfg(bug)`, which `build.rs` sets if `BLOCKDB_BUG` is set. Such a build contains all
-//! of them, and the variable names the one that the running program has. In every other build `bug!` is the constant
-//! `false`, and the variable is never read.
+//! They exist only in a build with `cfg(bug)`, which `build.rs` sets if `BLOCKDB_BUG` is set. Such a build contains
+//! all of them, and the variable names the one that the running program has. In every other build `bug!` is the
+//! constant `false`, and the variable is never read.
 
 use std::sync::LazyLock;
 

@@ -8,7 +8,7 @@
 //!   CMD sign cose     does the same with the key for COSE receipts
 //! ```
 //!
-//! Every failure is `unavailable`: another status, an invalid answer, or none within ten seconds. The
+//! Every failure is `unavailable`: another status, invalid output, or none within ten seconds. The
 //! error contains the first line of the program's standard error. Callers that need a signature try again
 //! later. Each signature is verified before it is used. The program inherits the environment. It is
 //! killed after the ten seconds, but processes that it has started are not.
@@ -28,7 +28,7 @@ use crate::host::real::RealClock;
 use crate::limits::{SIGNING_COMMAND_ANSWER_BYTES_MAX, SIGNING_COMMAND_MS_MAX};
 use crate::proof::{KeyKind, Signer, VerifierKey};
 
-/// Interval between two checks whether the program has exited, after it has answered.
+/// Interval between two checks whether the program has exited, after it has closed its output.
 const PAUSE: Duration = Duration::from_millis(2);
 /// The maximum length of the program's error message in our errors.
 const COMPLAINT_CHARS_MAX: usize = 300;
@@ -51,7 +51,7 @@ impl SigningCommand {
         Ok(SigningCommand { words, patience: Duration::from_millis(SIGNING_COMMAND_MS_MAX) })
     }
 
-    /// Runs the program with `act` as an additional argument. Returns its output.
+    /// Runs the program with `subcommand` as an additional argument. Returns its output.
     pub(crate) fn output(&self, act: &str) -> Result<Vec<u8>> {
         let ran = self.run(&[act], b"")?;
         match ran.status.success() {
@@ -140,7 +140,7 @@ fn listen(pipe: Option<impl Read + Send + 'static>) -> std::io::Result<Receiver<
     std::thread::Builder::new().spawn(move || {
         let mut bytes = Vec::new();
         if let Some(mut pipe) = pipe {
-            // After a read error, the incomplete answer is refused as invalid.
+            // After a read error, the incomplete output is refused as invalid.
             let _ = pipe.by_ref().take(SIGNING_COMMAND_ANSWER_BYTES_MAX).read_to_end(&mut bytes);
             let _ = std::io::copy(&mut pipe, &mut std::io::sink());
         }

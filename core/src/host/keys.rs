@@ -34,7 +34,7 @@ impl KeySource {
         }
     }
 
-    /// A key greater than every key made before. `now_us` is the time by [`super::steady`]: commits are not
+    /// A key greater than every key made before. `now_us` is the time by [`super::slewed_clock`]: commits are not
     /// dated before a key, so a key must not follow a jump of the clock either.
     pub fn next(&self, now_us: i64, random: &dyn Random) -> Uuid {
         let now = ticks(now_us);
@@ -51,7 +51,7 @@ impl KeySource {
     }
 
     /// The millisecond of the newest key, in microseconds since the epoch. A commit is never dated
-    /// earlier, so that [`KeySource::continue_after`] with the time of the last commit is enough.
+    /// earlier, so that [`KeyGenerator::continue_after`] with the time of the last commit is enough.
     pub fn newest_us(&self) -> i64 {
         let millis = self.newest.load(Ordering::Relaxed) >> FRACTION_BITS;
         i64::try_from(millis * 1000).unwrap_or(i64::MAX)

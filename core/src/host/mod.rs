@@ -1,5 +1,5 @@
 //! Time, randomness and threads, as traits. So a test determines every timestamp and salt by one seed.
-//! Wall time is used only for timestamps of records, through [`steady`], which does not follow jumps
+//! Wall time is used only for timestamps of records, through [`slewed_clock`], which does not follow jumps
 //! of the clock. All waits and deadlines use the monotonic clock.
 
 pub mod arrivals;

@@ -1,5 +1,5 @@
-//! Steps that other callers wait for, and which therefore must not wait for the archive. [`attempt`] runs such a step with local
-//! files and caches only. If it needs a request, the caller releases its locks, and runs the step again.
+//! Steps that other callers wait for, and which therefore must not wait for the archive. [`attempt`] runs such a step
+//! with local files and caches only. If it needs a request, the caller releases its locks, and runs the step again.
 
 use std::cell::Cell;
 
@@ -30,8 +30,8 @@ pub fn is_attempted() -> bool {
     HAS_FAILED.with(Cell::get).is_some()
 }
 
-/// Must be called before each request to the archive. Ends the attempt as failed if there is one. The error only leads back to
-/// [`attempt`]. Its code is not `unavailable`, which would mean an outage.
+/// Must be called before each request to the archive. Ends the attempt as failed if there is one. The error only leads
+/// back to [`attempt`]. Its code is not `unavailable`, which would mean an outage.
 pub fn check() -> Result<()> {
     if !is_attempted() {
         return Ok(());

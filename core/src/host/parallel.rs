@@ -1,9 +1,10 @@
-//! Shares a job between threads. A *job* is a number of *tasks* that do not depend on each other. Its *workers* are the
-//! calling thread and some *helpers*, which are threads that end with the job. Each worker takes the next task in turn.
+//! Shares a job between threads. A *job* is a number of *tasks* that do not depend on each other. Its *workers* are
+//! the calling thread and some *helpers*, which are threads that end with the job. Each worker takes the next task in
+//! turn.
 //!
 //! The outcome does not depend on the number of workers: results are in the order of the tasks, and the error is that
-//! of the lowest task that fails. Under a [`Supervisor`], each helper needs a [`SpareTurn`]. It leaves after its current
-//! task if another operation wants the turn, so a task should take milliseconds.
+//! of the lowest task that fails. Under a [`Supervisor`], each helper needs a [`HelperPermit`]. It exits after its
+//! current task if another operation waits for the permit, so a task should take milliseconds.
 
 mod pipeline;
 #[cfg(test)]
@@ -65,7 +66,7 @@ impl Workers {
         Workers { threads: self.threads.clone(), count: self.count.min(count).max(1) }
     }
 
-    /// Runs `task` for each index below `tasks`, and returns the results in this order.
+    /// Runs `task` for each index below `task_count`, and returns the results in this order.
     pub fn map<T: Send>(
         &self,
         tasks: usize,
@@ -74,7 +75,7 @@ impl Workers {
         self.map_with(tasks, || (), |(), index| task(index))
     }
 
-    /// Like [`Workers::map`]. Each worker has a state from `start`, such as buffers that its tasks reuse.
+    /// Like [`Workers::map`]. Each worker has a state from `init`, such as buffers that its tasks reuse.
     pub fn map_with<S: Send, T: Send>(
         &self,
         tasks: usize,
@@ -105,8 +106,8 @@ impl Workers {
         })
     }
 
-    /// Runs `task` for each index below `tasks`, with the state of its worker. Returns the states, of which there are
-    /// between 1 and [`Workers::count`]. Each state sees rising indexes, but any state can get any task.
+    /// Runs `task` for each index below `task_count`, with the state of its worker. Returns the states, of which there
+    /// are between 1 and [`Workers::count`]. Each state sees rising indexes, but any state can get any task.
     pub fn fold<S: Send>(
         &self,
         tasks: usize,
@@ -135,7 +136,7 @@ impl Workers {
         Ok(states)
     }
 
-    /// Works on `job` until no task is left, and starts helpers that call `help`.
+    /// Works on `job` until no task is left, and starts helpers that call `helper_body`.
     fn run(
         &self,
         job: &Job,
@@ -147,7 +148,7 @@ impl Workers {
             let mut helpers = Vec::new();
             let mut can_start = true;
             while let Some(index) = job.take() {
-                // Turns that were in use at the last task can be free by now.
+                // Permits that were in use at the last task can be free by now.
                 can_start = can_start && self.start_helpers(scope, job, help, &mut helpers);
                 job.report(index, task(index));
             }
@@ -163,7 +164,7 @@ impl Workers {
         });
     }
 
-    /// Starts helpers while there are tasks and turns for them. Returns false if the system refuses a thread.
+    /// Starts helpers while there are tasks and permits for them. Returns false if the system refuses a thread.
     fn start_helpers<'scope>(
         &self,
         scope: &'scope Scope<'scope, '_>,
@@ -197,7 +198,7 @@ impl Workers {
     }
 }
 
-/// What the workers of a job share.
+/// The state that the workers of a job share.
 struct Job {
     /// The lowest task that no worker has taken.
     next: AtomicUsize,
@@ -205,7 +206,7 @@ struct Job {
     end: Arc<AtomicUsize>,
     /// The number of helpers that run.
     helpers: AtomicUsize,
-    /// Any worker replaces it if a lower task fails, and lowers `end` under the same lock.
+    /// Any worker replaces it if a lower task fails, and lowers `task_limit` under the same lock.
     failure: Mutex<Option<Failure>>,
 }
 
@@ -246,7 +247,7 @@ impl Job {
         }
     }
 
-    /// Runs tasks on the thread of `helper`, until none is left or another operation wants its turn.
+    /// Runs tasks on the thread of `helper`, until none is left or another operation waits for its permit.
     fn help(&self, helper: &Helper, task: &mut dyn FnMut(usize) -> Result<()>) {
         while !helper.turn.as_ref().is_some_and(|turn| turn.is_wanted()) {
             let Some(index) = self.take() else { return };
@@ -256,7 +257,7 @@ impl Job {
     }
 }
 
-/// Ends the other workers if its own panics.
+/// Stops the other workers if this worker panics.
 struct StopOnPanic<'a>(&'a Job);
 
 impl Drop for StopOnPanic<'_> {
@@ -267,13 +268,13 @@ impl Drop for StopOnPanic<'_> {
     }
 }
 
-/// Supervises the tasks of a helper. It has no spare turns, so a job inside such a task starts no further threads.
+/// Supervises the tasks of a helper. It has no spare permits, so a job inside such a task starts no further threads.
 struct Helper {
     /// `None` if the caller has no supervisor.
     turn: Option<Box<dyn SpareTurn>>,
     /// The tenant of the caller, on whose behalf the helper works.
     tenant: Option<Arc<str>>,
-    /// See [`Job::end`].
+    /// See [`Job::task_limit`].
     end: Arc<AtomicUsize>,
     /// The task that runs.
     task: AtomicUsize,

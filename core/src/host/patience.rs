@@ -1,5 +1,5 @@
-//! How long the caller of the current thread waits for an answer. A server sets it for each call, so that no call waits
-//! for a lock longer than its client waits for the answer.
+//! The timeout of the call that the current thread serves. A server sets it for each call, so that no call waits for a
+//! lock longer than its client waits for the response.
 
 use std::cell::Cell;
 
@@ -7,13 +7,13 @@ thread_local! {
     static WAIT_MS_MAX: Cell<u64> = const { Cell::new(u64::MAX) };
 }
 
-/// Runs `act`. Each operation in it waits at most `ms` milliseconds for locks.
+/// Calls `run`. Each operation in it waits at most `timeout_ms` for locks.
 pub fn within<T>(ms: u64, act: impl FnOnce() -> T) -> T {
     let _restored = Restored(WAIT_MS_MAX.replace(ms));
     act()
 }
 
-/// `ms`, or the limit of [`within`] if that is shorter.
+/// Returns `timeout_ms`, or the limit of [`with_limit`] if that is shorter.
 pub fn limited(ms: u64) -> u64 {
     ms.min(WAIT_MS_MAX.get())
 }

@@ -1,5 +1,6 @@
-//! Reads on threads that serve many connections or an event loop, and so must not wait for the disk. [`attempt`] runs a read that only
-//! uses data in memory. If it needs the disk or takes long, the caller has to run it again on another thread.
+//! Reads on threads that serve many connections or an event loop, and so must not wait for the disk. [`attempt`] runs
+//! a read that only uses data in memory. If it needs the disk or takes long, the caller has to run it again on another
+//! thread.
 
 use std::cell::Cell;
 use std::io;
@@ -54,8 +55,8 @@ pub fn has_failed() -> bool {
     ATTEMPT.get() == Attempt::Failed
 }
 
-/// Must be called before the thread waits for others or writes something, in operations that a quick read can reach. Ends
-/// the attempt as failed if there is one.
+/// Must be called before the thread waits for others or writes something, in operations that a non-blocking read can
+/// reach. Ends the attempt as failed if there is one.
 pub fn check() -> Result<()> {
     if is_attempted() { Err(Error::new(Code::Unavailable, give_up().to_string())) } else { Ok(()) }
 }

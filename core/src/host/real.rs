@@ -103,6 +103,7 @@ impl Clock for RealClock {
     }
 }
 
+/// The monotonic clock that also runs while the machine sleeps.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 const AWAKE_OR_ASLEEP: rustix::time::ClockId = rustix::time::ClockId::Boottime;
 #[cfg(all(unix, not(any(target_os = "linux", target_os = "android"))))]

@@ -131,7 +131,7 @@ impl Dice {
         ((u128::from(self.bits()) * u128::from(bound)) >> 64) as u64
     }
 
-    /// True `count` times out of `of`, on average.
+    /// True `count` times out of `total`, on average.
     pub fn chance(&mut self, count: u64, of: u64) -> bool {
         self.below(of) < count
     }

@@ -29,10 +29,10 @@ pub struct SteadyClock {
     last: Mutex<Reading>,
 }
 
-/// The last reading of the clock, guarded by `SteadyClock::last`.
+/// The last reading of the clock, guarded by `SlewedClock::last`.
 #[derive(Debug)]
 struct Reading {
-    /// The steady time of this reading, since the Unix epoch.
+    /// The slewed time of this reading, since the Unix epoch.
     time_us: i64,
     /// The value of `Clock::elapsed_us` at this reading.
     elapsed_us: u64,
@@ -60,7 +60,7 @@ impl SteadyClock {
         self.jump(&mut self.last.lock(), 0);
     }
 
-    /// The current reading as a line for [`SteadyClock::resume`]. `None` if no later one could be compared with it.
+    /// The current reading as a line for [`SlewedClock::resume`]. `None` if no later one could be compared with it.
     pub fn saved(&self) -> Option<String> {
         self.now_us();
         let boot_id = self.clock.boot_id()?;
@@ -68,8 +68,8 @@ impl SteadyClock {
         Some(format!("{boot_id} {:020} {:020}\n", last.time_us, last.elapsed_us))
     }
 
-    /// Continues from an earlier reading, as if this clock had run since. Ignores one from before the machine was started, and
-    /// one that a crash has left incomplete.
+    /// Continues from an earlier reading, as if this clock had run since. Ignores one from before the machine was
+    /// started, and one that a crash has left incomplete.
     pub fn resume(&self, saved: &str) {
         let read = || {
             let numbers = saved.strip_prefix(&self.clock.boot_id()?)?.strip_suffix('\n')?;

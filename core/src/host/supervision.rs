@@ -1,6 +1,6 @@
-//! Lets a server end or delay the operation on the current thread. Long reads call [`check`] every few records. So they
-//! end when their client disconnects, and those of one client leave time for others. Without a supervisor, as in
-//! embedded use, operations always continue.
+//! Lets a server end or delay the operation on the current thread. Long reads call [`check`] every few
+//! records. So they end when their client disconnects, and those of one client leave time for others. Without a
+//! supervisor, as in embedded use, operations always continue.
 
 use std::any::Any;
 use std::cell::{Cell, RefCell};
@@ -14,19 +14,20 @@ use crate::host::quick::{self, QUICK_BYTES_MAX};
 const STEPS: u32 = 64;
 /// Converting a document of this size takes about a millisecond.
 const LONG_BYTES: usize = 128 << 10;
-/// An operation with more memory than this needs a permit, see [`LargeMemory`].
+/// An operation with more memory than this needs a permit, see [`MemoryReservation`].
 const LARGE_BYTES: u64 = 8 << 20;
 
 /// Supervises the operation on the current thread.
 pub trait Supervisor {
-    /// Called regularly by long reads. Fails if the result is not needed any more. May block until other operations have
-    /// had their turn.
+    /// Called regularly by long reads. Fails if the result is not needed any more. May block to let other operations
+    /// run.
     fn check(&self) -> Result<()>;
     /// Called before work that takes milliseconds and cannot be interrupted. May block like [`Supervisor::check`].
     fn begin_long_work(&self) -> Result<()>;
     /// Called before each part of a long write. Fails if the caller has lost its rights since the beginning.
     fn check_rights(&self) -> Result<()>;
-    /// Called before a change that cannot be stopped, and during a wait for a lock. Fails if the caller has left. Does not block.
+    /// Called before a change that cannot be stopped, and during a wait for a lock. Fails if the caller has
+    /// disconnected. Does not block.
     fn check_caller(&self) -> Result<()> {
         Ok(())
     }
@@ -38,7 +39,8 @@ pub trait Supervisor {
     fn tenant(&self) -> Option<Arc<str>> {
         None
     }
-    /// A turn for a further thread of the operation, if a processor is idle and the tenant's share allows it. Does not block.
+    /// Returns a permit for a further thread of the operation, if a processor is idle and the tenant's share allows
+    /// it. Does not block.
     fn spare_turn(&self) -> Option<Box<dyn SpareTurn>> {
         None
     }
@@ -46,7 +48,7 @@ pub trait Supervisor {
 
 /// Lets a further thread work for an operation, until it is dropped.
 pub trait SpareTurn: Send {
-    /// Whether another operation needs the turn or the processor.
+    /// Whether another operation needs the permit or the processor.
     fn is_wanted(&self) -> bool;
     /// See [`Supervisor::check_caller`].
     fn check_caller(&self) -> Result<()>;
@@ -59,17 +61,17 @@ thread_local! {
     static SUPERVISOR: RefCell<Option<Rc<dyn Supervisor>>> = const { RefCell::new(None) };
     /// Steps since the last check.
     static DONE: Cell<u32> = const { Cell::new(0) };
-    /// Whether the operation continues if its caller leaves.
+    /// Whether the operation continues if its caller disconnects.
     static IS_DETACHED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs `act` under `supervisor`.
+/// Calls `run` with `supervisor` as the supervisor of this thread.
 pub fn under<T>(supervisor: Rc<dyn Supervisor>, act: impl FnOnce() -> T) -> T {
     let _restored = Restored(SUPERVISOR.replace(Some(supervisor)), IS_DETACHED.replace(false));
     act()
 }
 
-/// Runs `act`, which has to take effect also if the caller leaves.
+/// Calls `run`, which has to take effect also if the caller disconnects.
 pub(crate) fn detached<T>(act: impl FnOnce() -> T) -> T {
     let _restored = Restored(supervisor(), IS_DETACHED.replace(true));
     act()
@@ -123,7 +125,8 @@ pub fn rest() {
     }
 }
 
-/// The tenant of the operation on the current thread. Work that other nodes do for it uses the share of this tenant there.
+/// The tenant of the operation on the current thread. Work that other nodes do for it uses the share of this tenant
+/// there.
 pub fn tenant() -> Option<Arc<str>> {
     supervisor()?.tenant()
 }
@@ -166,7 +169,7 @@ mod tests {
     use super::*;
     use crate::{Code, Db, Error, InsertMany, doc};
 
-    /// Allows `left` checks, and counts permits for memory.
+    /// Allows `checks_left` checks, and counts permits for memory.
     #[derive(Default)]
     struct Counting {
         left: Cell<u32>,

@@ -1,5 +1,5 @@
-//! Waiting without a thread. A call that runs within [`Resumable::run`] does not block its thread while it waits for a
-//! lock or for news. It keeps its place in the queue and returns an error, and the thread is free. When the wait has
+//! Waiting without a thread. A call that runs within [`ResumableCall::run`] does not block its thread while it waits
+//! for a lock or for an event. It stays in the queue and returns an error, and the thread is free. When the wait has
 //! ended, the caller runs the call again with the same arguments. This run gets what it waited for, and continues.
 //!
 //! ```text
@@ -29,12 +29,12 @@ thread_local! {
     static IS_REPEATABLE: Cell<bool> = const { Cell::new(false) };
 }
 
-/// How long a call may block its thread until a server answers. After that, it waits without a thread.
+/// How long a call may block its thread until a server responds. After that, it waits without a thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Patience {
     /// The thread runs an event loop.
     None,
-    /// The thread runs other work in turns, such as greenlets.
+    /// The thread also runs cooperative tasks, such as greenlets.
     Short,
     /// The thread only has to notice signals and cancellations.
     Long,
@@ -53,7 +53,7 @@ pub struct Resumable {
     state: Mutex<State>,
 }
 
-/// The wait of a call, guarded by `Resumable::state`.
+/// The wait of a call, guarded by `ResumableCall::state`.
 #[derive(Default)]
 struct State {
     /// True from the beginning of a wait until the end of the run.
@@ -62,7 +62,7 @@ struct State {
     is_resumed: bool,
     /// How long the wait may last.
     limit: Option<Duration>,
-    /// What an operation keeps for its next run.
+    /// The values that an operation has saved for its next run.
     kept: Vec<Box<dyn Any + Send>>,
 }
 
@@ -74,20 +74,20 @@ impl fmt::Debug for Resumable {
 
 impl Resumable {
     /// Creates a call. `wake` is called when the call has to run again. It can be called at any time, even before
-    /// [`Resumable::run`] has returned, and while mutexes of the engine are held. So it must neither block nor run the
-    /// call itself.
+    /// [`ResumableCall::run`] has returned, and while mutexes of the engine are held. So it must neither block nor run
+    /// the call itself.
     pub fn new(wake: impl Fn() + Send + Sync + 'static) -> Arc<Self> {
         Resumable::with_patience(Patience::Short, wake)
     }
 
-    /// Like [`Resumable::new`], which has [`Patience::Short`].
+    /// Like [`ResumableCall::new`], which has [`BlockingLimit::Short`].
     pub fn with_patience(patience: Patience, wake: impl Fn() + Send + Sync + 'static) -> Arc<Self> {
         let wake = Box::new(wake);
         let is_cancelled = Arc::default();
         Arc::new(Resumable { wake, patience, is_cancelled, state: Mutex::default() })
     }
 
-    /// How long the call may block its thread until a server answers.
+    /// How long the call may block its thread until a server responds.
     pub fn patience(&self) -> Patience {
         self.patience
     }
@@ -100,12 +100,13 @@ impl Resumable {
     }
 
     /// Marks the thread as running the call, until the returned value is dropped. For callers that cannot pass a
-    /// function to [`Resumable::run`].
+    /// function to [`ResumableCall::run`].
     pub fn enter(self: &Arc<Self>) -> Entered {
         Entered { call: self.clone(), _before: Before::replace(Some(self.clone())) }
     }
 
-    /// How long the call may wait, from the end of its last run. It must run again after this time, even without `wake`.
+    /// How long the call may wait, from the end of its last run. It must run again after this time, even without
+    /// `wake`.
     pub fn limit(&self) -> Option<Duration> {
         self.state.lock().limit
     }
@@ -116,7 +117,7 @@ impl Resumable {
         self.wake();
     }
 
-    /// Whether [`Resumable::cancel`] was called.
+    /// Whether [`ResumableCall::cancel`] was called.
     pub fn is_cancelled(&self) -> bool {
         self.is_cancelled.load(Ordering::Acquire)
     }
@@ -131,7 +132,7 @@ impl Resumable {
         (self.wake)();
     }
 
-    /// Begins a wait of at most `limit`. The operation returns this error immediately.
+    /// Begins a wait of at most `timeout`. The operation returns this error immediately.
     pub(crate) fn suspend(&self, limit: Option<Duration>) -> Error {
         let mut state = self.state.lock();
         state.is_suspended = true;
@@ -216,8 +217,8 @@ pub fn stop_flag() -> Arc<AtomicBool> {
     flag.unwrap_or_default()
 }
 
-/// Fails if the caller has cancelled the call of this thread, or has left the server. A write checks this when it holds its
-/// locks. So it either has no effect, or later writes of its keys wait for it.
+/// Fails if the caller has cancelled the call of this thread, or has disconnected. A write checks this when it holds
+/// its locks. So it either has no effect, or later writes of its keys wait for it.
 pub(crate) fn check_wanted() -> Result<()> {
     if CALL.with(|call| call.borrow().as_ref().is_some_and(|call| call.is_cancelled())) {
         return Err(Error::new(Code::Timeout, "the call was cancelled, and has written nothing"));
@@ -225,7 +226,7 @@ pub(crate) fn check_wanted() -> Result<()> {
     super::supervision::check_caller()
 }
 
-/// Whether [`check_wanted`] can fail on this thread.
+/// Whether [`check_not_cancelled`] can fail on this thread.
 pub(crate) fn can_be_cancelled() -> bool {
     CALL.with(|call| call.borrow().is_some()) || super::supervision::supervisor().is_some()
 }

@@ -13,7 +13,7 @@ pub trait Threads: Send + Sync + Debug {
     /// Runs `body` on a new thread of that name. The error is the system's.
     fn start(&self, name: &str, body: Box<dyn FnOnce() + Send>) -> io::Result<JoinHandle<()>>;
 
-    /// Like [`Threads::start`], for a thread that ends with `scope`.
+    /// Like [`ThreadSpawner::start`], for a thread that ends with `scope`.
     fn start_scoped<'scope>(
         &self,
         scope: &'scope Scope<'scope, '_>,
@@ -25,7 +25,7 @@ pub trait Threads: Send + Sync + Debug {
 
     /// The number of threads of this process that can run at the same time.
     fn processors(&self) -> usize {
-        // The system's answer takes several reads of files. A lock around it could stay held in the child of a `fork`.
+        // Finding the number takes several reads of files. A lock around it could stay held in the child of a `fork`.
         static KNOWN: AtomicUsize = AtomicUsize::new(0);
         if KNOWN.load(Ordering::Relaxed) == 0 {
             let count = std::thread::available_parallelism().map_or(1, usize::from);

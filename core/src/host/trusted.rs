@@ -2,15 +2,15 @@
 //! expire or purge a dropped collection, because none of this can be undone.
 //!
 //! A single database has one clock. It compares the clock with the last time at which it ran, and *doubts* a long gap.
-//! Doubted time does not count for the age of records. The doubt is stored ([`ClockMark`]), because the next commit would
-//! make the clock look right. It ends after a day, or when a user confirms the clock.
+//! Doubted time does not count for the age of records. The doubt is stored ([`ClockRecord`]), because the next commit
+//! would make the clock look right. It ends after a day, or when a user confirms the clock.
 //!
 //! ```text
 //!   last run ──────── gap, doubted ────────▶ open ──── one day ────▶ the gap counts
 //! ```
 //!
-//! A wrong clock can also show that the day has passed. If the uptime of the machine contradicts this, the gap is *withheld*
-//! from the minimum age for another day.
+//! A wrong clock can also show that the day has passed. If the uptime of the machine contradicts this, the gap is
+//! *withheld* from the minimum age for another day.
 //!
 //! In a cluster, the time is the latest one that more than half of the voters have reached.
 
@@ -26,10 +26,11 @@ use crate::sorting::ColdSort;
 
 const GAP_US_MAX: i64 = CLOCK_GAP_MS_MAX * 1_000;
 const UNCONFIRMED_US_MAX: i64 = CLOCK_UNCONFIRMED_MS_MAX * 1_000;
-/// A day of doubt lasts at least this long by the uptime. It is a little less than a day, because the two clocks drift apart.
+/// A day of doubt lasts at least this long by the uptime. It is a little less than a day, because the two clocks drift
+/// apart.
 const UPTIME_US_MIN: u64 = CLOCK_DOUBT_MS.unsigned_abs() * 1_000 / 24 * 23;
 
-/// What a database remembers about its clock. All times are in microseconds, points in time since the epoch.
+/// The stored state of the doubt about the clock. All times are in microseconds, points in time since the epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClockMark {
     /// The last time at which the database ran, by its clock.
@@ -54,7 +55,7 @@ impl ClockMark {
         self.doubted_us.saturating_add(self.withheld_us)
     }
 
-    /// The mark after the database has run until `now_us`.
+    /// The record after the database has run until `now_us`.
     fn at(self, now_us: i64, uptime_us: Option<u64>) -> Self {
         let seen_us = self.seen_us.max(now_us);
         let has_lasted = seen_us.saturating_sub(self.since_us) >= CLOCK_DOUBT_MS * 1_000;
@@ -71,7 +72,7 @@ impl ClockMark {
         }
     }
 
-    /// The mark after an open at `now_us`.
+    /// The record after an open at `now_us`.
     fn opened(self, now_us: i64, uptime_us: Option<u64>) -> Self {
         let gap_us = now_us.saturating_sub(self.seen_us);
         // A clock that went back, or that jumped by years, does not show that a day has passed.
@@ -122,21 +123,21 @@ impl Anchor {
     }
 }
 
-/// The clocks that decide.
+/// The clocks from which the trusted time comes.
 #[derive(Clone, Copy, Debug)]
 enum Judges {
     /// That of this machine.
     Own,
-    /// Those of the voters of a cluster, which have not answered yet.
+    /// Those of the voters of a cluster, which have not responded yet.
     Silent,
     /// Those of most voters.
     Majority(Anchor),
 }
 
-/// The basis of the trusted time, guarded by `TrustedClock::trust`.
+/// The basis of the trusted time, guarded by `TrustedClock::state`.
 #[derive(Debug)]
 struct Trust {
-    /// The last reading of the own clock that followed no jump.
+    /// The last reading of the local clock that followed no jump.
     own: Anchor,
     /// How much time is doubted. `advance` keeps it current.
     mark: ClockMark,
@@ -145,8 +146,8 @@ struct Trust {
 }
 
 impl Trust {
-    /// Returns the own time without jumps since the open, and updates the mark. Commit times (`steady_us`) follow each
-    /// jump slowly, which adds up to months if nobody corrects the clock.
+    /// Returns the local time without jumps since the open, and updates the record. Commit times (`slewed_us`) follow
+    /// each jump slowly, which adds up to months if nobody corrects the clock.
     fn advance(&mut self, clock: &dyn Clock, steady_us: i64) -> i64 {
         let wall_us = clock.wall_us();
         if wall_us.abs_diff(self.own.now_us(clock)) <= GAP_US_MAX.unsigned_abs() {
@@ -158,13 +159,13 @@ impl Trust {
     }
 }
 
-/// The trusted time of one open shard. Arguments named `steady_us` are the current time of its
-/// [`SteadyClock`](super::steady::SteadyClock).
+/// The trusted time of one open shard. Arguments named `slewed_us` are the current time of its
+/// [`SlewedClock`](super::slewed_clock::SlewedClock).
 #[derive(Debug)]
 pub struct TrustedClock {
     /// The clock of the machine, which may be wrong.
     clock: Arc<dyn Clock>,
-    /// Readers of the time also write it, because they advance the mark.
+    /// Readers of the time also write it, because they advance the record.
     trust: Mutex<Trust>,
 }
 
@@ -176,7 +177,7 @@ impl TrustedClock {
         TrustedClock { clock, trust: Mutex::new(trust) }
     }
 
-    /// Compares the clock with the `stored` mark, or else with the last commit, which is 0 in a new database.
+    /// Compares the clock with the `stored` record, or else with the last commit, which is 0 in a new database.
     pub fn open(&self, stored: Option<ClockMark>, last_commit_us: i64, steady_us: i64) {
         let last =
             stored.or((last_commit_us > 0).then(|| ClockMark::without_doubt(last_commit_us)));
@@ -185,13 +186,13 @@ impl TrustedClock {
         }
     }
 
-    /// Trusts no time until [`TrustedClock::note_clocks`] was called.
+    /// Trusts no time until [`TrustedClock::update_voter_times`] was called.
     pub fn await_voters(&self) {
         self.trust.lock().judges = Judges::Silent;
     }
 
-    /// Notes the current times of those of the `voters` that have answered. If most voters agree with each other, returns
-    /// their time.
+    /// Takes the current times of those of the `voters` that have responded. If most voters agree with each other,
+    /// returns their time.
     pub fn note_clocks(&self, times_us: &[i64], voters: usize) -> Option<i64> {
         if voters == 1 && times_us.len() == 1 {
             self.trust.lock().judges = Judges::Own;
@@ -206,7 +207,7 @@ impl TrustedClock {
         (agreeing.count() > voters / 2).then_some(time_us)
     }
 
-    /// The trusted times. `None` if the voters of the cluster have not answered yet.
+    /// The trusted times. `None` if the voters of the cluster have not responded yet.
     pub fn times(&self, steady_us: i64) -> Option<TrustedTimes> {
         let mut trust = self.trust.lock();
         let (now_us, mark) = match trust.judges {
@@ -222,19 +223,19 @@ impl TrustedClock {
         Some(TrustedTimes { minimum_us, maximum_us })
     }
 
-    /// Whether the clocks of a cluster decide, so that no user can confirm the own one.
+    /// Whether the clocks of a cluster decide, so that no user can confirm the local one.
     pub fn has_voters(&self) -> bool {
         !matches!(self.trust.lock().judges, Judges::Own)
     }
 
-    /// Ends all doubt about the own clock.
+    /// Ends all doubt about the local clock.
     pub fn confirm(&self) {
         let own = Anchor::new(self.clock.wall_us(), &*self.clock);
         let mut trust = self.trust.lock();
         (trust.own, trust.mark) = (own, ClockMark::without_doubt(own.time_us));
     }
 
-    /// The mark to store. `None` if the time of the last commit serves as well.
+    /// The record to store. `None` if the time of the last commit serves as well.
     pub fn mark(&self, last_commit_us: i64, steady_us: i64) -> Option<ClockMark> {
         let mut trust = self.trust.lock();
         if matches!(trust.judges, Judges::Majority(_)) || last_commit_us <= 0 {

@@ -1,6 +1,6 @@
 //! Acquires everything that a write needs before it reads the state: the locks of its keys and
-//! unique values, then the collection lock. Also checks that no other transaction has read a range
-//! or filter that the write changes.
+//! unique values, then the collection lock (the *gate*). Also checks that no other transaction has read a range or
+//! filter that the write changes.
 
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
@@ -31,7 +31,8 @@ impl<'a> Admitted<'a> {
         Admitted { gate, owner, distinct: true }
     }
 
-    /// Runs `read` with the locks, but without the gate ([`Gate::released`]). Returns `None` if the write has to be admitted again.
+    /// Runs `read` with the locks, but without the gate ([`Gate::released`]). Returns `None` if the write has to be
+    /// admitted again.
     pub fn without_gate<T>(self, gate: &'a Gate, read: impl FnOnce() -> T) -> Option<(Self, T)> {
         let Admitted { gate: held, owner, distinct } = self;
         let (gate, found) = gate.released(held, read)?;
@@ -53,7 +54,8 @@ pub(super) struct Admission<'a> {
     pub name: &'a str,
     /// Whether the write may replace a document, as a put does.
     pub replaces: bool,
-    /// Longest wait for locks and for conflicting reads of other transactions. With 0, the write does not wait for the gate either.
+    /// Longest wait for locks and for conflicting reads of other transactions. With 0, the write does not wait for the
+    /// gate either.
     pub wait_ms: u64,
 }
 
@@ -63,7 +65,7 @@ impl<'a> Admission<'a> {
     /// that no other transaction has read a range or filter that the writes would change.
     ///
     /// An operation that is chosen to break a deadlock has written nothing yet, so it is tried
-    /// again here, up to `ADMISSIONS_MAX` times.
+    /// again here, up to `ATTEMPTS_MAX` times.
     pub fn admit(
         &self,
         locks: &LockManager,
@@ -161,10 +163,12 @@ impl<'a> Admission<'a> {
             if !owner.may_be_covered(collection.id) {
                 return Ok(Some((gate, wanted)));
             }
+            // Compare the new and the replaced documents with the predicate locks of other transactions.
             let accepted = items.iter().zip(&ready.items).filter(|(_, prepared)| prepared.is_ok());
             let accepted: Vec<&Item> = accepted.map(|(item, _)| item).collect();
             let Some(replaced) = &replaced else {
-                // They can be archived. The locks of their keys keep them the newest ones.
+                // The replaced documents can be in the archive, so they are read without the gate. The locks of their
+                // keys keep them the newest revisions.
                 drop(gate);
                 replaced = Some(self.replaced(&accepted)?);
                 continue;

@@ -1,7 +1,7 @@
-//! The batches of a bulk insert. Each of them is atomic and a log entry of its own. Those that wait at the same time are
-//! committed together: one write and one sync of the log make all of them durable. A thread that has waited for the disk
-//! often has to wait for a processor as well, because the caller and the background workers use all of them. So fewer
-//! syncs save more time than the disk needs for them.
+//! The batches of a bulk insert. Each of them is atomic and a log entry of its own. Those that wait at the same time
+//! are committed together: one write and one sync of the log make all of them durable. A thread that has waited for
+//! the disk often has to wait for a processor as well, because the caller and the background workers use all of them.
+//! So fewer syncs save more time than the disk needs for them.
 
 use crate::error::{Error, Reason, Result};
 use crate::limits::{BATCH_BYTES_MAX, LOCK_WAIT_MS_MAX};
@@ -57,8 +57,8 @@ pub struct Rejected {
     pub error: Error,
 }
 
-/// Items that are validated and indexed, but not yet checked against the stored records. A [`Draft`](super::Draft) makes
-/// it without locks, while the previous batch is being committed.
+/// Items that are validated and indexed, but not yet checked against the stored records. A
+/// [`BulkEncoder`](super::BulkEncoder) makes it without locks, while the previous batch is being committed.
 pub struct PreparedBatch {
     pub(super) items: Vec<Item>,
     pub(super) ready: Ready,
@@ -87,16 +87,16 @@ pub struct BatchResult {
 
 /// Batches that were checked against the stored records and encoded.
 pub struct CheckedBatches<'a> {
-    /// The accepted records of the first batch, with the other batches as its successors, and the locks that all of them
-    /// need until they are committed. `None` if there is nothing to write.
+    /// The accepted records of the first batch, with the other batches as its successors, and the locks that all of
+    /// them need until they are committed. `None` if there is nothing to write.
     write: Option<(Proposal, Admitted<'a>)>,
     /// The rejected items of the first batch. The others have none.
     rejected: Vec<Rejected>,
 }
 
 impl CheckedBatches<'_> {
-    /// Commits the accepted records, and releases their locks. Returns the result of each batch. After an error, none of
-    /// the batches is committed.
+    /// Commits the accepted records, and releases their locks. Returns the result of each batch. After an error, none
+    /// of the batches is committed.
     pub fn commit(self, shard: &Shard) -> Result<Vec<BatchResult>> {
         let CheckedBatches { write, rejected } = self;
         let Some((proposal, admitted)) = write else {

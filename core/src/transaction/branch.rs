@@ -1,7 +1,8 @@
-//! Commits the part that a transaction over several groups has in one of them. `groups/transactions/coordinator.rs` orders the steps.
+//! Commits the part that a transaction over several groups has in one of them. `groups/transactions/coordinator.rs`
+//! orders the steps.
 //!
-//! First all parts are *checked*. From then on each holds all its locks, and keeps scans away from what it writes. Only then a
-//! part is logged, because that releases what it has read (`locks/prepared.rs`).
+//! First all parts are *checked*. From then on each holds all its locks, and keeps scans away from what it writes.
+//! Only then a part is logged, because that releases what it has read (`locks/prepared.rs`).
 
 use crate::error::{Code, Error, Result};
 use crate::proof::Hash;
@@ -15,7 +16,8 @@ use crate::transaction::locks::Owner;
 use crate::transaction::session::{Inner, Session, TransactionState};
 
 impl Session {
-    /// Notes the journals whose positions the transaction revises in any group, so that it may write to their collections.
+    /// Notes the journals whose positions the transaction revises in any group, so that it may write to their
+    /// collections.
     pub fn note_journals(&self, journals: &[String]) -> Result<()> {
         self.run(|inner| {
             inner.journals = journals.to_vec();
@@ -23,8 +25,8 @@ impl Session {
         })
     }
 
-    /// Waits until no other transaction has read a range that the writes would change, and keeps later ones waiting. The
-    /// transaction must make no further reads or writes.
+    /// Waits until no other transaction has read a range that the writes would change, and keeps later ones waiting.
+    /// The transaction must make no further reads or writes.
     pub fn check_branch(&self) -> Result<()> {
         self.run(|inner| {
             inner.parts.retain_written();
@@ -38,7 +40,8 @@ impl Session {
         })
     }
 
-    /// Prepares the checked writes. Returns their digest, and the records with sequence numbers that begin at 0 in each collection.
+    /// Prepares the checked writes. Returns their digest, and the records with sequence numbers that begin at 0 in
+    /// each collection.
     pub fn prepare(&self, terms: PrepareTerms, request: Option<Mark>) -> Result<(Hash, Commit)> {
         let mut digest = Hash::default();
         let commit = self.hand_over(request, |proposal, owner| {
@@ -49,7 +52,8 @@ impl Session {
         Ok((digest, commit))
     }
 
-    /// Commits the checked writes at the home of the transaction, after all `others` have prepared theirs.
+    /// Commits the checked writes in the primary group of the transaction, after all other groups have prepared
+    /// theirs.
     pub fn close(
         &self,
         terms: PrepareTerms,

@@ -1,8 +1,8 @@
 //! Commits a transaction as one log entry with all its records, from any number of collections.
 //!
 //! The locks of all keys are already held. The commit then does three things:
-//! - It acquires the locks of its collections (`OpenCollection::gate`, shared) in ascending order of their
-//!   ids, so that no administrative operation can run in between.
+//! - It acquires the *gates* of its collections (the lock `OpenCollection::gate`, shared), by ascending id. So no
+//!   administrative operation can run in between.
 //! - It checks that schema and indexes are still those that the documents were checked against.
 //! - It checks that no other transaction has read a range or filter that the writes would change.
 //!   If one has, the commit releases all gates before it waits for that transaction.
@@ -82,7 +82,7 @@ impl Commit {
     }
 }
 
-/// Result of an attempt to pass the gates.
+/// Result of an attempt to acquire the gates.
 enum Passed<'a> {
     /// All gates are held, and no check has failed.
     Yes(Vec<RwLockReadGuard<'a, ()>>),
@@ -120,7 +120,7 @@ impl Session {
     fn try_commit(&self, inner: &mut Inner, request: Option<Mark>) -> Result<Commit> {
         inner.parts.retain_written();
         if inner.parts.is_empty() {
-            // The committer checks the permit of all others.
+            // A transaction without writes never reaches the committer, so its permit is checked here.
             self.check_permit()?;
             self.check_places(inner, &self.shard.current())?;
             return Ok(Commit::default());
@@ -134,7 +134,8 @@ impl Session {
         Ok(Commit::of(inner, committed))
     }
 
-    /// Returns the gates of the collections `collections` when nothing is in the way of the writes any more.
+    /// Acquires the gates of `collections`. Returns when the writes fit the current schemas, and no predicate lock
+    /// blocks them.
     pub(super) fn pass_all<'c>(
         &self,
         inner: &mut Inner,
@@ -148,14 +149,14 @@ impl Session {
         loop {
             match self.pass(inner, collections)? {
                 Passed::Yes(gates) => return Ok(gates),
-                // This cannot run again from its beginning.
+                // Revalidation cannot be repeated after a suspension, so its waits block the thread.
                 Passed::Outdated => suspension::blocking(|| self.renew(inner))?,
             }
         }
     }
 
-    /// Whether the writes were prepared for the current schemas and indexes. Fails if a collection does not accept them any more.
-    /// The caller holds the gates.
+    /// Whether the writes were prepared for the current schemas and indexes. Fails if a collection does not accept
+    /// them any more. The caller holds the gates.
     pub(super) fn is_current(&self, inner: &Inner) -> Result<bool> {
         let state = self.shard.snapshot();
         self.check_places(inner, &state)?;
@@ -206,7 +207,8 @@ impl Session {
             if let Some(part) =
                 covered.iter().find(|part| !replaced.contains_key(&part.collection.id))
             {
-                // They can be archived. The locks of their keys keep them the newest ones.
+                // The replaced documents can be in the archive, so they are read without the gates. The locks of their
+                // keys keep them the newest revisions.
                 drop(gates);
                 replaced.insert(part.collection.id, self.replaced(part)?);
                 continue;
@@ -272,8 +274,8 @@ impl Session {
                 if part.newest(&part.writes[at].item.key).is_none_or(|(newest, _)| newest != at) {
                     continue;
                 }
-                // `take_values` needs the write and a mutable `inner` at the same time, so the
-                // write is taken out.
+                // `lock_unique_values` needs the write and a mutable `inner` at the same time, so the write is taken
+                // out.
                 let (item, prepared) = part.take(at);
                 let taken = self.take_values(inner, &view, &item, &prepared);
                 let part = inner.parts.entered_mut(id);

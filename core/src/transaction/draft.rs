@@ -168,7 +168,7 @@ impl Encoded {
         self.locks.len()
     }
 
-    /// The batch for the committer, after [`admit`] has accepted it.
+    /// The batch for the committer, after [`try_admit`] has accepted it.
     pub fn propose(self, permit: Permit) -> Result<Proposal> {
         let batch = self.batch.permitted(permit);
         check_bytes(&batch)?;

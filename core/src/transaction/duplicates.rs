@@ -40,8 +40,8 @@ impl<'a> Accepted<'a> {
         Ok(Accepted { stored, distinct, ..Accepted::default() })
     }
 
-    /// Accepts the item at `place` if its key meets `expect`, and if neither the collection (as of `view`) nor an earlier
-    /// item of the batch has its unique values. Returns the newest stored record of the key.
+    /// Accepts the item at `position` if its key meets `expect`, and if neither the collection (as of `view`) nor an
+    /// earlier item of the batch has its unique values. Returns the newest stored record of the key.
     pub fn judge(
         &mut self,
         view: &View,
@@ -121,7 +121,8 @@ impl<'a> Accepted<'a> {
     }
 }
 
-/// The error for an item that has the values of the key `other` in a unique index. Its violation names the fields and the index.
+/// The error for an item that has the values of the key `other` in a unique index. Its violation names the fields and
+/// the index.
 pub(super) fn not_unique(index: &Index, item: &Item, other: &str) -> Error {
     let detail = format!(
         "key {:?}: unique index {:?} on {} holds the same values for key {other:?}",
@@ -138,7 +139,7 @@ pub(super) fn not_unique(index: &Index, item: &Item, other: &str) -> Error {
     Error::because(Reason::UniqueValue, detail).with_errors(vec![violation])
 }
 
-/// The error for the key of `item`, which `exists` somewhere with the same or with another document.
+/// The error for the key of `item`, which exists with the same or with another document. `location` says where.
 pub(super) fn existing_key(item: &Item, exists: &str, is_identical: bool) -> Error {
     let (reason, which) = match is_identical {
         true => (Reason::IdenticalDocument, "an identical"),

@@ -1,10 +1,10 @@
 //! Independent inserts of one caller into one collection, as a server receives them. Each is a log entry of its own.
 //!
 //! They pass three steps, so that one thread can commit those of many callers and collections together:
-//! 1. [`Candidates::new`] validates them, on any thread and without locks.
-//! 2. [`Candidates::lock`] locks their keys and checks them against the stored records. It never waits for another thread,
-//!    because its own thread holds the locks of other callers.
-//! 3. [`Locked::finish`] takes the results of the commit, and releases the locks.
+//! 1. [`ValidatedInserts::new`] validates them, on any thread and without locks.
+//! 2. [`ValidatedInserts::lock`] locks their keys and checks them against the stored records. It never waits for
+//!    another thread, because its own thread holds the locks of other callers.
+//! 3. [`LockedInserts::finish`] takes the results of the commit, and releases the locks.
 
 use crate::error::Result;
 use crate::shard::Shard;
@@ -26,7 +26,7 @@ const RULE: Rule = Rule {
     is_shared: true,
 };
 
-/// What identifies an insert.
+/// Identifies one insert.
 pub struct Candidate {
     /// Its index among the inserts of its caller.
     pub place: usize,
@@ -60,7 +60,7 @@ pub struct Decided {
 }
 
 impl Candidates {
-    /// Validates `items` for the collection of `view`. `candidates` has an element for each of them.
+    /// Validates `items` for the collection of `view`. `requests` has an element for each of them.
     pub fn new(
         shard: &Shard,
         view: &View,
@@ -73,8 +73,8 @@ impl Candidates {
         Candidates { candidates, items, ready }
     }
 
-    /// Locks and checks the inserts, and adds the accepted ones to `works`. `proceed` can refuse all of them when their locks
-    /// are held. Fails if they would have to wait, and adds nothing then.
+    /// Locks and checks the inserts, and adds the accepted ones to `works`. `before_commit` can refuse all of them
+    /// when their locks are held. Fails if they would have to wait, and adds nothing then.
     pub fn lock<'a>(
         self,
         shard: &'a Shard,
@@ -103,7 +103,8 @@ impl Candidates {
         Ok(Locked { evaluated, candidates, verdicts, _lanes: lanes })
     }
 
-    /// Leaves out the requests that were executed before, or whose lane is in use. Adds the lanes of the others to `lanes`.
+    /// Leaves out the requests that were executed before, or whose request slot is in use. Adds the slots of the
+    /// others to `request_slots`.
     fn without_repeated<'a>(mut self, shard: &'a Shard, lanes: &mut Vec<Turn<'a>>) -> Self {
         let mut at = 0;
         while let Some(candidate) = self.candidates.get(at) {
@@ -124,8 +125,8 @@ impl Candidates {
 }
 
 impl Locked<'_> {
-    /// Takes the results of the works that [`Candidates::lock`] has added from `committed`. Inserts that are missing in the
-    /// returned list were not written. Their caller has to execute each of them alone.
+    /// Takes the results of the works that [`ValidatedInserts::lock`] has added from `committed`. Inserts that are
+    /// missing in the returned list were not written. Their caller has to execute each of them alone.
     pub fn finish(self, committed: &mut impl Iterator<Item = Result<Committed>>) -> Vec<Decided> {
         let Locked { evaluated, candidates, verdicts, _lanes } = self;
         let inserts = verdicts.into_iter().zip(evaluated.items).zip(candidates);

@@ -1,6 +1,6 @@
-//! Erasing records by key. An erasure is a write: it takes the locks of the keys, waits for transactions that have read
-//! the documents, and is logged as one leaf of the collection. It takes effect when this leaf is applied. Removing the
-//! documents from the files follows (`shard/erasure/removal.rs`).
+//! Erasing records by key. An erasure is a write: it takes the locks of the keys, waits for transactions that have
+//! read the documents, and is logged as one leaf of the collection. It takes effect when this leaf is applied.
+//! Removing the documents from the files follows (`shard/erasure/removal.rs`).
 
 use std::collections::BTreeSet;
 
@@ -50,7 +50,7 @@ impl ErasedRevisions {
     }
 }
 
-/// What an erasure concerns, of the given keys.
+/// Selects which revisions of the given keys are erased.
 #[derive(Clone, Copy, Debug)]
 pub enum Chosen<'a> {
     /// These revisions. If a rule of the collection protects one of them, nothing is erased.
@@ -96,6 +96,7 @@ pub fn erase(
         let view = state.view_of(collection, &view.descriptor.name)?;
         find(view, keys, chosen, &Retention::now(view, shard)?)
     };
+    // Take the locks, and find the records.
     let mut attempts = 1;
     let mut releases = 0;
     let (gate, found) = loop {
@@ -125,6 +126,7 @@ pub fn erase(
     if found.records == 0 {
         return Ok(LoggedErasure { retained, ..LoggedErasure::default() });
     }
+    // Commit the erasure as one leaf. The locks are held until it is applied.
     let erasure = Erasure { reason: reason.to_owned(), ..found };
     collection.check_end()?;
     let mut batch = BatchBuilder::new(permit, None).by(caller.actor);
@@ -165,7 +167,7 @@ fn enter<'c>(
             return Ok(gate);
         }
         let Some(leaving) = &leaving else {
-            // They can be archived.
+            // The documents can be in the archive, so they are read without the gate.
             drop(gate);
             leaving = Some(documents(shard, collection, keys)?);
             continue;
@@ -220,6 +222,7 @@ fn find(
             format!("{GAPS_KEY} lists the gaps of {name} for its proofs, and cannot be erased");
         return Err(Error::new(Code::PreconditionFailed, detail));
     }
+    // Collect the selected revisions of each key, except for erased and protected ones.
     collection.check_keys()?;
     let erasures = collection.erasures.load_full();
     let mut erased = Vec::new();
@@ -275,7 +278,7 @@ fn find(
     Ok((Erasure { positions, records, keys: newest_erased, reason: String::new() }, retained))
 }
 
-/// The positions of the chosen revisions of `key`. `found` has all of them, the newest first.
+/// The positions of the selected revisions of `key`. `entries` has all of them, the newest first.
 fn revisions_of(
     key: &str,
     name: &str,
@@ -316,9 +319,9 @@ fn check_order(key: &str, found: &[Entry], seqs: &[u64]) -> Result<()> {
     }
 }
 
-/// Finds the revisions of a personal key to erase, the oldest first: those that match, and all earlier ones, because they
-/// must be erased before (`shard/read/keys.rs`). Ends before a revision that a rule protects. Also returns the number of matching
-/// revisions that stay for this reason.
+/// Finds the revisions of a personal key to erase, the oldest first: those that match, and all earlier ones, because
+/// they must be erased before (`shard/read/keys.rs`). Ends before a revision that a rule protects. Also returns the
+/// number of matching revisions that stay for this reason.
 fn up_to_match(
     found: &[Entry],
     matches: &Positions,

@@ -28,8 +28,8 @@ impl Expect {
         }
     }
 
-    /// Rejects `item` if its key does not meet the requirement. `revision` is the newest one of the key, or 0. `stored` is
-    /// the newest committed record of the key. The caller holds the lock of the key.
+    /// Rejects `item` if its key does not meet the requirement. `revision` is the newest one of the key, or 0.
+    /// `stored` is the newest committed record of the key. The caller holds the lock of the key.
     pub(super) fn check(
         self,
         collection: &OpenCollection,

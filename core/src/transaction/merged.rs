@@ -59,7 +59,7 @@ pub struct Merged {
 }
 
 impl Merged {
-    /// Merges `own`, the transaction's records that match the query, into the committed ones.
+    /// Merges `uncommitted`, the transaction's records that match the query, into the committed ones.
     /// Returns at most `limit` records.
     pub(super) fn new(
         committed: impl Iterator<Item = Result<StoredLeaf>> + Send + 'static,
@@ -102,7 +102,7 @@ impl Merged {
 }
 
 impl Order {
-    /// Whether an own record with sort key `own` comes before a committed record.
+    /// Whether the record with the sort key `uncommitted` comes before a committed record.
     fn precedes(&self, own: &[u8], committed: &StoredLeaf) -> Result<bool> {
         match self {
             // Without a sort, no order is promised. Committed records come in the order of their

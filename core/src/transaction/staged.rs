@@ -51,12 +51,12 @@ impl Parts {
         self.place(id).ok().map(|at| &self.0[at])
     }
 
-    /// The writes to a collection. Panics unless [`Parts::enter`] was called for it.
+    /// The writes to a collection. Panics unless [`WriteSet::get_or_insert`] was called for it.
     pub fn entered(&self, id: CollectionId) -> &Part {
         self.get(id).expect("the collection was entered")
     }
 
-    /// Mutable version of [`Parts::entered`].
+    /// Mutable version of [`WriteSet::existing`].
     pub fn entered_mut(&mut self, id: CollectionId) -> &mut Part {
         let at = self.place(id).expect("the collection was entered");
         &mut self.0[at]
@@ -85,7 +85,7 @@ impl Parts {
         self.0.iter().map(|part| part.collection.clone()).collect()
     }
 
-    /// Whether no collection was entered.
+    /// Whether it has no collection.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -95,7 +95,7 @@ impl Parts {
         self.0.iter()
     }
 
-    /// Mutable version of [`Parts::iter`].
+    /// Mutable version of [`WriteSet::iter`].
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Part> {
         self.0.iter_mut()
     }
@@ -207,7 +207,7 @@ impl Part {
         (item, Prepared { keys, ..staged.prepared })
     }
 
-    /// Returns the prepared data that [`Part::take`] took out.
+    /// Returns the prepared data that [`CollectionWrites::take`] took out.
     pub fn put_back(&mut self, at: usize, prepared: Prepared) {
         self.writes[at].prepared = prepared;
     }

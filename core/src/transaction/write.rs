@@ -1,5 +1,6 @@
 //! Inserts and puts outside of transactions. Each one locks its keys, checks the write against the current state,
-//! assigns the revision, and commits. `batches.rs` does this for bulk inserts, and `each.rs` for the inserts of a server.
+//! assigns the revision, and commits. `bulk_insert.rs` does this for bulk inserts, and `grouped_inserts.rs` for the
+//! inserts of a server.
 
 use crate::error::{Code, Error, Result};
 use crate::host::offline;
@@ -45,7 +46,7 @@ pub struct Caller {
     pub request: Option<Mark>,
 }
 
-/// Writes one record into the collection of `view`. `proceed` can refuse it when its locks are held.
+/// Writes one record into the collection of `view`. `before_commit` can refuse it when its locks are held.
 pub fn write_one(
     shard: &Shard,
     locks: &LockManager,
@@ -73,8 +74,8 @@ pub fn write_one(
     Ok(Written::of(item, revision, &evaluated.model, &committed))
 }
 
-/// How often a write reads archived records without the gate. If others keep closing it, the write keeps it in the next attempt.
-/// The archive has answered each time until then.
+/// How often a write releases the gate to read archived records. If administrative operations take the gate each time,
+/// the write keeps it in the next attempt. The archive has responded each time until then.
 pub(super) const RELEASES_MAX: usize = 3;
 
 impl Written {
@@ -96,8 +97,8 @@ pub(super) struct Rule {
     pub wait_ms: u64,
     /// Whether the caller is delayed while background work is behind.
     pub throttles: bool,
-    /// Whether the thread works for other callers too. Then the evaluation fails instead of waiting for background work, and an
-    /// item whose check needs the archive is rejected as uncertain.
+    /// Whether the thread works for other callers too. Then the evaluation fails instead of waiting for background
+    /// work, and an item whose check needs the archive is rejected as uncertain.
     pub is_shared: bool,
 }
 
@@ -132,8 +133,8 @@ pub(super) struct Valid {
 }
 
 impl Rule {
-    /// Evaluates items for the collection of `view`. Every insert and put outside of transactions passes this function.
-    /// An error that does not reject a single item ends the evaluation.
+    /// Evaluates items for the collection of `view`. Every insert and put outside of transactions passes this
+    /// function. An error that does not reject a single item ends the evaluation.
     pub fn evaluate<'a>(
         self,
         shard: &'a Shard,

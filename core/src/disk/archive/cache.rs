@@ -1,4 +1,4 @@
-//! The chunks that were fetched last. One record needs three pieces of its chunk, and a scan all of them.
+//! An LRU cache of archived chunks. A read of one record needs three pieces of its chunk, and a scan all of them.
 
 use std::collections::VecDeque;
 
@@ -9,7 +9,8 @@ use crate::proof::Hash;
 
 /// A scan fetches up to 8 MiB at once.
 const BYTES_MIN: u64 = 16 << 20;
-/// Frames and records that are needed again are in the block cache. This one only has to last for the reads in progress.
+/// Frames and records that are needed again are in the block cache. This one only has to last for the reads in
+/// progress.
 const BYTES_MAX: u64 = 64 << 20;
 /// The chunks are searched one by one.
 const CHUNKS_MAX: usize = 1024;

@@ -1,5 +1,5 @@
-//! The file in the folder of a database that lists the places in which it has objects. A copy of the folder has the same file, so it
-//! only proves an ownership together with the fingerprint of the folder (`owner.rs`).
+//! The file in the folder of a database that lists the object stores in which it has objects. A copy of the folder has
+//! the same file, so it only proves an ownership together with the fingerprint of the folder (`ownership.rs`).
 
 use std::collections::BTreeMap;
 
@@ -24,24 +24,24 @@ pub(super) struct Claims {
     /// The backups that a copy of the folder has begun, with its fingerprint.
     #[serde(default)]
     pub backups: BTreeMap<String, String>,
-    /// Whether this folder or its original has ever claimed a place.
+    /// Whether this folder or its original has ever claimed an object store.
     #[serde(default)]
     pub has_claimed: bool,
-    /// Whether the file was found damaged since the last clean-up. It may have listed further places.
+    /// Whether the file was found damaged since the last clean-up. It may have listed further object stores.
     #[serde(default)]
     pub was_damaged: bool,
-    /// The id of the master key that `encrypt` has last asked for.
+    /// The id of the master key that `encrypt` has last requested.
     pub wanted_master: Option<String>,
     /// For each collection, the id of the master key that all its objects were found to have.
     pub masters: BTreeMap<String, String>,
 }
 
-/// A folder in a place that this database has marked as its own.
+/// A folder in an object store that this database has marked as its own.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Claim {
     pub address: String,
     pub folder: String,
-    /// How the place was reached. The settings may name another service by now.
+    /// How the object store was reached. The settings may name another service by now.
     pub endpoint: String,
     pub region: String,
     /// The fingerprint of the folder of the database at that time.
@@ -64,7 +64,8 @@ impl Claim {
 }
 
 impl Claims {
-    /// If the bucket at `address` was claimed in another service than `endpoint`, that one becomes a former place.
+    /// If the bucket at `address` was claimed in another service than `endpoint`, that one becomes a former object
+    /// store.
     fn with_service(mut self, address: &str, endpoint: &str) -> Claims {
         let is_moved = |it: &&mut Claim| {
             it.address == address && address.contains("://") && it.endpoint != endpoint
@@ -92,7 +93,8 @@ impl Claims {
 }
 
 impl Archive {
-    /// The content of the file. A damaged one counts as empty, because the markers then ask for a take-over.
+    /// The content of the file. A damaged one counts as empty. This is safe, because the markers then require a
+    /// take-over.
     pub(super) fn claims(&self) -> Result<Claims> {
         self.change_claims(|_| {})
     }
@@ -126,7 +128,8 @@ impl Archive {
         Ok(claims)
     }
 
-    /// Whether the file was found damaged, so that former places may be forgotten. With `accepts`, this is reported for the last time.
+    /// Whether the file was found damaged, so that former object stores may be missing from it. `acknowledge` clears
+    /// the flag.
     pub(crate) fn has_lost_claims(&self, accepts: bool) -> Result<bool> {
         let was_damaged = self.claims()?.was_damaged;
         self.change_claims(|it| it.was_damaged &= !accepts).map(|_| was_damaged)
@@ -138,13 +141,14 @@ impl Archive {
         Ok(keys.map(|keys| (keys.master.clone(), keys.has_former_masters())))
     }
 
-    /// Asks for all objects to be encrypted with the master key of the folder. This lasts through restarts.
+    /// Requests that all objects are encrypted with the master key of the folder. The request survives restarts.
     pub(crate) fn request_encryption(&self) -> Result<()> {
         let master = self.master()?.map(|(id, _)| id);
         self.change_claims(|claims| claims.wanted_master = master).map(drop)
     }
 
-    /// The id of the master key of the folder, if objects of `collection` may lack it, and whether their encryption was asked for.
+    /// The id of the master key of the folder, if objects of `collection` may lack it, and whether their encryption
+    /// was requested.
     pub(crate) fn awaited_master(&self, collection: &str) -> Result<Option<(String, bool)>> {
         let Some((master, has_former)) = self.master()? else { return Ok(None) };
         let Claims { wanted_master, masters, .. } = self.claims()?;

@@ -1,5 +1,5 @@
-//! Keeps the nodes of a cluster agreed on the places that its settings named earlier. Erasures must reach them, also after all nodes that
-//! have used them are replaced. So the marker in the current place lists them.
+//! Keeps the nodes of a cluster agreed on the object stores that its settings named earlier. Erasures must reach them,
+//! also after all nodes that have used them are replaced. So the marker in the current object store lists them.
 
 use super::Archive;
 use super::claims::Claim;
@@ -14,8 +14,9 @@ fn is_same(one: &Claim, other: &Claim) -> bool {
 }
 
 impl Archive {
-    /// Adds the former places of this node to the marker, and those in the marker to its claims. `forgets` is the address and the folder
-    /// of one that all nodes give up. Returns false if this is not a cluster with a marker that stays.
+    /// Adds the former object stores of this node to the marker, and those in the marker to its claims. `to_release`
+    /// is the address and the folder of one that all nodes release. Returns false if this is not a cluster, if the
+    /// marker does not name this node, or if the current object store itself is released.
     pub(super) fn share_former_places(&self, forgets: Option<(&str, &str)>) -> Result<bool> {
         let folder = self.own_folder();
         let Some(place) = self.own_place().filter(|_| self.identity().is_replica) else {

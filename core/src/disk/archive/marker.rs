@@ -1,7 +1,7 @@
-//! The objects with which a database marks its folder in a place, and tests what the place can do.
+//! The objects with which a database marks its folder in an object store, and tests what the object store can do.
 //!
-//! The marker names the folders of the database that may change objects. Like all objects it never changes: a writer creates the next
-//! number, and only one of two writers gets it.
+//! The marker names the folders of the database that may change objects. Like all objects it never changes: a writer
+//! creates the next number, and only one of two writers gets it.
 
 use std::collections::BTreeMap;
 
@@ -14,26 +14,26 @@ use crate::error::{Code, Error, Result};
 
 /// The folder of markers and probes, next to those of the collections.
 pub const OWNER_FOLDER: &str = "owner";
-/// How often the newest marker is looked for. The next one can replace it before it is read.
+/// Limit of the attempts to read the newest marker. The next one can replace it before it is read.
 const LOOKS_MAX: usize = 8;
 
-/// Who owns the objects below one folder of a place.
+/// Who owns the objects below one folder of an object store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Marker {
     /// The number in its name.
     #[serde(skip)]
     pub number: u64,
-    /// A random text that all its successors keep. Nodes that read the same one see the same place.
+    /// A random text that all its successors keep. Nodes that read the same one see the same object store.
     pub id: String,
     /// Increases when the ownership is taken or disputed.
     pub term: u64,
-    /// The incarnation of the owner. A recovery changes it.
+    /// The log generation of the owner. A recovery changes it.
     pub incarnation: u64,
     /// When it was written, in microseconds since the epoch.
     pub time_us: i64,
     /// The last token of each owning folder, by its fingerprint. Empty while the ownership is disputed.
     pub owners: BTreeMap<String, String>,
-    /// For a cluster: its claims of former places, without tokens. Those that it has given up have the term 0.
+    /// For a cluster: its claims of former object stores, without tokens. Those that it has given up have the term 0.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former: Vec<Claim>,
 }
@@ -82,7 +82,7 @@ pub fn test_store(store: &dyn ObjectStore, folder: &str, probe: &str) -> Result<
     let unfit = |what: &str| Err(Error::new(Code::Unsupported, what));
     let is_listed = || Ok::<_, Error>(store.list(folder)?.iter().any(|(it, _)| *it == name));
 
-    // An interrupted test has left it.
+    // An interrupted test may have left the probe behind.
     if is_listed()? {
         store.delete(&name)?;
     }

@@ -1,4 +1,4 @@
-//! Places in memory, for tests. They count their requests, and can hang, be away or fail at a chosen request.
+//! Object stores in memory, for tests. They count their requests, and can hang, or fail from a chosen request on.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -10,11 +10,11 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use super::{ArchiveSettings, ObjectStore, Stores, is_object};
 use crate::error::{Code, Error, Result};
 
-/// All places. Clones share them.
+/// All object stores. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryStores(Arc<Mutex<Held>>, Arc<Condvar>);
 
-/// The state of all places.
+/// The state of all object stores.
 #[derive(Debug, Default)]
 pub struct Held {
     /// The objects by their addresses.
@@ -27,7 +27,8 @@ pub struct Held {
     pub created: u64,
     /// The request with this number has its effect but fails, and all later ones fail without an effect.
     pub away_from: Option<u64>,
-    /// Content that is kept under addresses without an object: of interrupted writes, and versions of objects that others have deleted.
+    /// Content that is kept under addresses without an object: of interrupted writes, and versions of objects that
+    /// others have deleted.
     pub remains: BTreeMap<String, Bytes>,
     /// Whether a new object replaces one of its name, as in a service without conditional writes.
     pub overwrites: bool,
@@ -35,7 +36,7 @@ pub struct Held {
     pub is_locked: bool,
     /// The number of requests that hang at the moment.
     pub hanging: u64,
-    /// Whether requests block. `MemoryStores::hang` changes it, and notifies the condition
+    /// Whether requests block. `MemoryStores::set_hanging` changes it, and notifies the condition
     /// variable.
     hangs: bool,
 }

@@ -1,6 +1,7 @@
-//! The places to which closed segments move: buckets and folders. The engine gets them from outside ([`Stores`]), so it needs no
-//! runtime and no HTTP client. `ledger/archive` decides what is in the objects, and `shard/archive` when segments move.
-//! `owner.rs` keeps copies of a database from changing its objects.
+//! The object stores to which closed segments move: buckets and folders. The engine gets them from outside
+//! ([`ObjectStoreFactory`]), so it needs no runtime and no HTTP client. `ledger/archive` decides what is in the
+//! objects, and `shard/archive` when segments move. `ownership.rs` keeps copies of a database from changing its
+//! objects.
 
 mod cache;
 mod claims;
@@ -39,7 +40,8 @@ pub use owner::{NodeReport, Peers};
 pub use place::{Place, Traffic};
 pub use settings::{ArchiveSettings, SETTINGS_FILE};
 
-/// A file in the folder of the database that is deleted if the disk is too full for the step that frees it.
+/// A file that reserves disk space. It is deleted if the disk is too full for the write that lets archiving free
+/// space.
 pub const SPARE_FILE: &str = "archive.spare";
 const SPARE_BYTES: usize = 1 << 20;
 /// How long background work leaves archived segments alone after a read has failed.
@@ -47,68 +49,72 @@ const REST_US: u64 = 3_000_000;
 
 /// Named objects that never change. All methods block. Names have parts that are separated by `/`.
 pub trait ObjectStore: Send + Sync + Debug {
-    /// Creates the folder of a place that was never used. Other methods fail while it is missing.
+    /// Creates the folder of an object store that was never used. Other methods fail while it is missing.
     fn prepare(&self) -> Result<()>;
 
-    /// The part `range` of an object, or all of it, and the length of the whole object. The part is shorter if the object ends
-    /// before it. `None` if the object does not exist.
+    /// The part `range` of an object, or all of it, and the length of the whole object. The part is shorter if the
+    /// object ends before it. `None` if the object does not exist.
     fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Option<(Bytes, u64)>>;
 
-    /// Stores an object durably, unless one of this name exists. If two callers do this at once, one of the contents is stored.
+    /// Stores an object durably, unless one of this name exists. If two callers do this at once, one of the contents
+    /// is stored.
     fn create(&self, name: &str, bytes: Bytes) -> Result<()>;
 
     /// The names and lengths of all objects below `folder`, including those that were created a moment ago.
     fn list(&self, folder: &str) -> Result<Vec<(String, u64)>>;
 
-    /// The names of the folders directly below `folder`, which is empty for the whole place. They begin with `folder`.
+    /// The names of the folders directly below `folder`, which is empty for the whole object store. They begin with
+    /// `folder`.
     fn folders(&self, folder: &str) -> Result<Vec<String>>;
 
-    /// The names below `folder` that are not listed, and under which content is kept: that of interrupted writes, and versions of
-    /// deleted objects. [`ObjectStore::delete`] removes them.
+    /// The names below `folder` that are not listed, and under which content is kept: that of interrupted writes, and
+    /// versions of deleted objects. [`ObjectStore::delete`] removes them.
     fn remains(&self, folder: &str) -> Result<Vec<String>>;
 
     /// Deletes an object with all its versions. This succeeds if it does not exist.
     fn delete(&self, name: &str) -> Result<()>;
 }
 
-/// Whether the file that a fault names is an object in an archive. Its name has two positions with 20 digits, which no local file has.
+/// Whether the file that a fault names is an object in an archive. Its name has two positions with 20 digits, which no
+/// local file has.
 pub fn is_object(file: &Path) -> bool {
     let is_position = |text: &str| text.len() == 20 && text.bytes().all(|it| it.is_ascii_digit());
     let positions = file.file_stem().and_then(|stem| stem.to_str()?.split_once('-'));
     positions.is_some_and(|(first, end)| is_position(first) && is_position(end))
 }
 
-/// Opens places by their addresses.
+/// Opens object stores by their addresses.
 pub trait Stores: Send + Sync + Debug {
     /// Returns the store at `address`, without a request. `settings` say how to reach a bucket.
     fn open(&self, address: &str, settings: &ArchiveSettings) -> Result<Arc<dyn ObjectStore>>;
 
-    /// The service that the setting `endpoint` leads to now, in a form that leads there also after the environment has changed.
+    /// The service that the setting `endpoint` leads to now, in a form that leads there also after the environment has
+    /// changed.
     fn service(&self, endpoint: &str) -> String {
         endpoint.to_owned()
     }
 }
 
-/// The settings, places and cache of the archive of one database. All its groups share it.
+/// The settings, object stores and cache of the archive of one database. All its groups share it.
 #[derive(Debug)]
 pub struct Archive {
     /// Fixed when the database is opened. They are empty if it has no archive.
     settings: ArchiveSettings,
     /// Opens the object stores. `None` if this program cannot use archives.
     stores: Option<Arc<dyn Stores>>,
-    /// Times the rests, the checks of the ownership and the outages of places.
+    /// Times the backoff, the checks of the ownership and the outages of object stores.
     clock: Arc<dyn Clock>,
     /// The source of the tokens in markers.
     random: Arc<dyn Random>,
-    /// The places by address, each opened at its first use. Lock order: this mutex, then `claims`.
+    /// The object stores by address, each opened at its first use. Lock order: this mutex, then `claims`.
     places: Mutex<BTreeMap<String, Arc<Place>>>,
-    /// The chunks that were fetched last, from any place.
+    /// The chunks that were fetched last, from any object store.
     cache: ChunkCache,
     /// The file system of the local folder `dir`.
     vfs: Arc<dyn Vfs>,
     /// The folder of the database.
     dir: PathBuf,
-    /// Locked while [`SPARE_FILE`] changes.
+    /// Locked while [`BALLAST_FILE`] changes.
     spare: Mutex<()>,
     /// Which copy of the database this is. Group 0 sets it, and all groups read it.
     identity: Mutex<Identity>,
@@ -116,7 +122,7 @@ pub struct Archive {
     claims: Mutex<Option<Claims>>,
     /// The results of the checks that this database owns its objects.
     ownership: Ownership,
-    /// Until when background work rests, in monotonic microseconds. 0 if it does not.
+    /// The end of the backoff of background work, in monotonic microseconds. 0 if there has been none.
     rest_us: AtomicU64,
 }
 
@@ -165,28 +171,29 @@ impl Archive {
         *self.ownership.peers.lock() = Some(peers);
     }
 
-    /// The folder of this database in each place. A restored database has another one than its original.
+    /// The folder of this database in each object store. A restored database has another one than its original.
     pub(crate) fn own_folder(&self) -> String {
         let identity = self.identity.lock();
         format!("{}-{}", identity.database, identity.lineage)
     }
 
-    /// The folder in each place for the objects of a collection.
+    /// The folder in each object store for the objects of a collection.
     pub(crate) fn folder(&self, collection: impl Display) -> String {
         format!("{}/{collection}", self.own_folder())
     }
 
-    /// Whether this program can open places.
+    /// Whether this program can open object stores.
     pub fn has_stores(&self) -> bool {
         self.stores.is_some()
     }
 
-    /// The place that the settings name.
+    /// The object store that the settings name.
     pub fn own_place(&self) -> Option<Arc<Place>> {
         (!self.settings.place.is_empty()).then(|| self.place(&self.settings.place))
     }
 
-    /// The folders that this copy of the database has claimed, with their places, and its folder in the place of the settings.
+    /// The folders that this copy of the database has claimed, with their object stores, and its folder in the object
+    /// store of the settings.
     pub(crate) fn claimed(&self) -> Result<Vec<(Arc<Place>, String)>> {
         let mut all: Vec<_> =
             self.own_place().map(|it| (it, self.own_folder())).into_iter().collect();
@@ -205,23 +212,25 @@ impl Archive {
         Ok(all)
     }
 
-    /// Creates the folder of `place`, unless this database has used it. Then a missing folder is a disk that is not mounted.
+    /// Creates the folder of `store`, unless this database has used it. Then a missing folder is a disk that is not
+    /// mounted.
     pub(crate) fn prepare(&self, place: &Place) -> Result<()> {
         if self.has_claim(place)? { Ok(()) } else { place.prepare() }
     }
 
-    /// Whether this database has had a place. If its file cannot be read, the work on the archive reports this.
+    /// Whether this database has had an object store. If its file cannot be read, the work on the archive reports
+    /// this.
     pub(crate) fn has_places(&self) -> bool {
         self.claimed().map_or(true, |all| !all.is_empty())
     }
 
-    /// Whether this database has written a marker to `place`.
+    /// Whether this database has written a marker to `store`.
     pub(crate) fn has_claim(&self, place: &Place) -> Result<bool> {
         Ok(self.claims()?.claims.iter().any(|it| it.address == place.address() && it.term > 0))
     }
 
-    /// The place that has the objects below `folder`, which were sent to `address`. If the settings name another place, and
-    /// this has them, the operator has moved them there.
+    /// The object store that has the objects below `folder`, which were sent to `address`. If the settings name
+    /// another object store, and this has them, the operator has moved them there.
     pub fn place_of(&self, address: &str, folder: &str) -> Result<Arc<Place>> {
         let Some(own) = self.own_place().filter(|own| own.address() != address) else {
             return Ok(self.place(address));
@@ -230,7 +239,7 @@ impl Archive {
         Ok(if own.list(folder)?.is_empty() { self.place(address) } else { own })
     }
 
-    /// The place at `address`. One that the settings named earlier is reached as it was then.
+    /// The object store at `address`. One that the settings named earlier is reached as it was then.
     pub(crate) fn place(&self, address: &str) -> Arc<Place> {
         let open = || {
             let mut settings = self.settings.clone();
@@ -254,7 +263,8 @@ impl Archive {
         self.places.lock().entry(address.to_owned()).or_insert_with(open).clone()
     }
 
-    /// Asks each place again whose last request has failed. So a failure that a reader has met is known until it ends.
+    /// Probes each object store whose last request has failed. So a failure that a reader has met is reported until it
+    /// ends.
     pub(crate) fn probe(&self) -> Result<()> {
         let places: Vec<Arc<Place>> = self.places.lock().values().cloned().collect();
         places.iter().try_for_each(|place| place.probe())
@@ -268,10 +278,10 @@ impl Archive {
         &*self.random
     }
 
-    /// Notes the result of a read. If the archive did not answer, background work rests.
+    /// Returns the result of a read unchanged. If the archive was unavailable, background work backs off.
     pub(crate) fn noting<T>(&self, result: Result<T>) -> Result<T> {
         let is_away = result.as_ref().is_err_and(|error| error.code() == Code::Unavailable);
-        // A thread that must not wait has not asked.
+        // A non-blocking call fails before it sends a request, so its error does not show an outage.
         if is_away && !quick::has_failed() {
             self.rest();
         }
@@ -294,7 +304,7 @@ impl Archive {
         error.code() == Code::Unavailable && self.rests_until_us().is_some()
     }
 
-    /// Creates [`SPARE_FILE`] if it is missing and the disk has space for it.
+    /// Creates [`BALLAST_FILE`] if it is missing and the disk has space for it.
     pub(crate) fn keep_spare(&self) -> Result<()> {
         let _turn = self.spare.lock();
         let vfs = &*self.vfs;
@@ -309,13 +319,13 @@ impl Archive {
         }
     }
 
-    /// Deletes [`SPARE_FILE`].
+    /// Deletes [`BALLAST_FILE`].
     pub(crate) fn use_spare(&self) -> Result<()> {
         let _turn = self.spare.lock();
         remove_found(&*self.vfs, &self.dir.join(SPARE_FILE))
     }
 
-    /// Runs `write`. If the disk is full, deletes [`SPARE_FILE`] and runs it again.
+    /// Runs `write`. If the disk is full, deletes [`BALLAST_FILE`] and runs it again.
     pub(crate) fn despite_full_disk(&self, write: impl Fn() -> Result<()>) -> Result<()> {
         match write() {
             Err(error) if error.code() == Code::StorageFull => {

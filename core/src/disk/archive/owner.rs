@@ -1,5 +1,5 @@
-//! Establishes that this database owns its objects, and that a place is the right one. `standing.rs` decides; this file reads and
-//! writes markers and claims.
+//! Establishes that this database owns its objects, and that an object store is the right one. `ownership_rules.rs`
+//! decides; this file reads and writes markers and claims.
 //!
 //! Code that creates or deletes an object calls [`Archive::check_owner`] first. Reading needs no ownership.
 
@@ -21,7 +21,7 @@ use crate::text::hex;
 
 /// An owner replaces its token at this interval. An older snapshot of its disk cannot pass for it.
 const TOKEN_US: u64 = 600_000_000;
-/// Interval between two checks of the place. They notice expired credentials, and a second owner.
+/// Interval between two checks of the object store. They notice expired credentials, and a second owner.
 const CHECK_US: u64 = 30_000_000;
 /// A folder that was created this much later than its database is a copy.
 const YOUNGER_US: i64 = 1_000_000;
@@ -33,9 +33,9 @@ const ATTEMPTS_MAX: usize = 8;
 pub(crate) struct Identity {
     /// The id of the database.
     pub database: String,
-    /// The incarnation with which it was created or restored.
+    /// The log generation with which it was created or restored.
     pub lineage: u64,
-    /// Its incarnation now.
+    /// Its log generation now.
     pub incarnation: u64,
     /// When it was created or restored, in microseconds since the epoch.
     pub created_us: Option<i64>,
@@ -46,7 +46,7 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    /// Whether the database existed before a folder that was created at `born_us`.
+    /// Whether the database existed before a folder that was created at `folder_created_us`.
     pub(super) fn is_before(&self, born_us: Option<i64>) -> bool {
         let ages = born_us.zip(self.created_us);
         ages.is_some_and(|(born_us, created_us)| born_us > created_us + YOUNGER_US)
@@ -55,17 +55,17 @@ impl Identity {
 
 /// The other nodes of a cluster.
 pub trait Peers: Debug + Send + Sync {
-    /// Asks each of them for its [`Archive::report`]. `None` for a node that does not answer.
+    /// Requests [`Archive::report`] from each of them. `None` for a node that does not respond.
     fn reports(&self) -> Result<Vec<(u64, Option<NodeReport>)>>;
 }
 
-/// What a node tells the others about its archive.
+/// The state of a node's archive, as it is sent to the other nodes.
 #[derive(Clone, Debug, Default)]
 pub struct NodeReport {
     fingerprint: String,
     /// The id of its master key.
     master: Option<String>,
-    /// The markers that it has last read, by the paths of their folders. For a former place, its claim.
+    /// The markers that it has last read, by the paths of their folders. For a former object store, its claim.
     seen: BTreeMap<String, Seen>,
 }
 
@@ -88,7 +88,8 @@ fields! {
 /// The state of the ownership in memory.
 #[derive(Debug, Default)]
 pub(super) struct Ownership {
-    /// When this process last replaced its token in each folder, in monotonic microseconds. Locked while a marker is read or written.
+    /// When this process last replaced its token in each folder, in monotonic microseconds. Locked while a marker is
+    /// read or written.
     pub renewed_us: Mutex<BTreeMap<String, u64>>,
     /// The markers that were last read, by the paths of their folders. It is locked after
     /// `renewed_us`, and never during a request.
@@ -104,18 +105,18 @@ fn key(place: &Place, folder: &str) -> String {
     place.path(folder).display().to_string()
 }
 
-/// Whether `place` has objects of collections in `folder`.
+/// Whether `store` has objects of collections in `folder`.
 fn has_objects(place: &Place, folder: &str) -> Result<bool> {
     Ok(place.folders(folder)?.iter().any(|it| it.rsplit('/').next() != Some(OWNER_FOLDER)))
 }
 
 impl Archive {
-    /// Returns `precondition_failed` unless this database owns the objects with the prefix `name` in `place`.
+    /// Returns `precondition_failed` unless this database owns the objects with the prefix `name` in `store`.
     pub(crate) fn check_owner(&self, place: &Place, name: &str) -> Result<()> {
         if bug!("copy_changes_objects") {
             return Ok(());
         }
-        // The token in a former place is rarely renewed, so it cannot tell an old snapshot from the owner.
+        // The token in a former object store is rarely renewed, so it cannot tell an old snapshot from the owner.
         if let Some(own) = self.own_place().filter(|own| own.address() != place.address())
             && self.has_claim(&own)?
         {
@@ -124,8 +125,8 @@ impl Archive {
         self.claim(place, name.split('/').next().unwrap_or(name), false)
     }
 
-    /// Returns `precondition_failed` if `place` lacks the marker that this database has written for the objects with the prefix `name`.
-    /// An empty list then proves nothing.
+    /// Returns `precondition_failed` if `store` lacks the marker that this database has written for the objects with
+    /// the prefix `name`. An empty list then proves nothing.
     pub(crate) fn check_mounted(&self, place: &Place, name: &str) -> Result<()> {
         let folder = name.split('/').next().unwrap_or(name);
         if self.is_mounted(place, name)? { Ok(()) } else { Err(misplaced(&key(place, folder))) }
@@ -144,14 +145,14 @@ impl Archive {
         self.claim(place, folder, true)
     }
 
-    /// Checks that segments can move to the place of the settings. A good result holds for some time.
+    /// Checks that segments can move to the object store of the settings. A good result holds for some time.
     pub(crate) fn check_place(&self) -> Result<()> {
         let mut checked_us = self.ownership.checked_us.lock();
         let now_us = self.clock.monotonic_us();
         if checked_us.is_some_and(|at_us| now_us < at_us + CHECK_US) {
             return Ok(());
         }
-        // After a failure, the place is tested again.
+        // After a failure, the object store is tested again.
         let is_tested = checked_us.take().is_some();
         let folder = self.own_folder();
         if let Some(place) = self.own_place() {
@@ -167,7 +168,8 @@ impl Archive {
         Ok(())
     }
 
-    /// Returns `precondition_failed` unless all nodes have the master key of this one. Others could not read its objects.
+    /// Returns `precondition_failed` unless all nodes have the master key of this one. Others could not read its
+    /// objects.
     pub(crate) fn check_masters(&self) -> Result<()> {
         let own = self.master()?.map(|(id, _)| id);
         let mut reports = self.peer_reports()?.into_iter();
@@ -183,12 +185,12 @@ impl Archive {
         }
     }
 
-    /// What this node tells the others. This sends no request.
+    /// Builds the report for the other nodes. This sends no request.
     pub fn report(&self) -> Result<NodeReport> {
         let fingerprint = self.fingerprint()?.0;
         let master = self.master()?.map(|(id, _)| id);
         let mut seen = self.ownership.seen.lock().clone();
-        // Only an erasure reads the marker of a former place.
+        // Only an erasure reads the marker of a former object store.
         for claim in
             self.claims()?.claims.into_iter().filter(|it| it.address != self.settings.place)
         {
@@ -213,7 +215,7 @@ impl Archive {
         one.delete(&name).and(read).map(|found| found.is_some())
     }
 
-    /// Forgets `folder`, so that erasures do not look there any more. With `deletes`, its markers are deleted.
+    /// Drops the claim of `folder`, so that erasures do not look there any more.
     pub(crate) fn give_up(&self, place: &Place, folder: &str, deletes: bool) -> Result<()> {
         let is_shared = self.share_former_places(Some((place.address(), folder)))?;
         let _turn = self.ownership.renewed_us.lock();
@@ -228,14 +230,14 @@ impl Archive {
             let old = claims.find(place.address(), folder).filter(|it| it.fingerprint == own);
             let Some(old) = old.cloned() else { return };
             claims.remove(place.address(), folder);
-            // Another address of the same place has the same marker.
+            // Another address of the same object store has the same marker.
             let same = claims.claims.iter_mut().filter(|it| it.id == old.id && !deletes);
             same.for_each(|claim| claim.tokens.extend(old.tokens.clone()));
         };
         self.change_claims(forget).map(drop)
     }
 
-    /// Returns when the marker names this folder with a recent token.
+    /// Makes sure that the marker names this folder with a recent token. Fails if this folder may not own the objects.
     fn claim(&self, place: &Place, folder: &str, takes_over: bool) -> Result<()> {
         let mut renewed_us = self.ownership.renewed_us.lock();
         let key = key(place, folder);
@@ -243,11 +245,13 @@ impl Archive {
         let (fingerprint, born_us) = self.fingerprint()?;
         self.prepare(place)?;
         for _ in 0..ATTEMPTS_MAX {
+            // Read the newest marker, and decide who owns the objects.
             let marker = Marker::read(place, folder).inspect_err(|_| self.note_seen(&key, None))?;
             let own = (fingerprint.as_str(), born_us, renewed_us.contains_key(&key));
             let found = self.judge(place, folder, marker.as_ref(), own)?;
             self.note_seen(&key, marker.as_ref().map(|it| (it, found == Standing::Owner)));
 
+            // An owner is done if it reads back the token that it has just written, or if its token is recent.
             let now_us = self.clock.monotonic_us();
             let token = marker.as_ref().and_then(|it| it.owners.get(&fingerprint));
             if let Some(marker) = marker.as_ref().filter(|_| found == Standing::Owner) {
@@ -265,6 +269,7 @@ impl Archive {
                     return Ok(());
                 }
             }
+            // Otherwise, write the next marker. The next iteration shows whether this write has won.
             let mut next = self.successor(marker.as_ref());
             match found {
                 _ if takes_over => (next.term, next.owners) = (next.term + 1, BTreeMap::new()),
@@ -284,7 +289,7 @@ impl Archive {
             }
 
             takes_over.then(|| self.succeed(place, folder)).transpose()?;
-            // In this order. After a crash, the claim has the token of whichever marker exists.
+            // The claim is saved before the marker. So after a crash, it has the token of whichever marker exists.
             let new = self.new_token();
             let kept = token.filter(|_| found == Standing::Owner);
             let tokens: Vec<String> = kept.into_iter().chain([&new]).cloned().collect();
@@ -296,7 +301,8 @@ impl Archive {
         Err(keeps_changing(place, folder))
     }
 
-    /// Collects the evidence for [`standing`]. It asks the place and other nodes only if the answer can matter.
+    /// Collects the evidence for [`decide_ownership`]. It sends requests to the object store and to other nodes only
+    /// if their responses can matter.
     fn judge(
         &self,
         place: &Place,
@@ -336,7 +342,7 @@ impl Archive {
         Marker { number: marker.number + 1, incarnation, time_us, ..marker }
     }
 
-    /// Removes the folders that belong to no node any more, if all nodes answer.
+    /// Removes the folders that belong to no node any more, if all nodes respond.
     fn drop_former_nodes(&self, marker: &mut Marker, own: &str) -> Result<()> {
         if marker.owners.len() > 1 && self.ownership.peers.lock().is_some() {
             let reports = self.peer_reports()?.into_iter();
@@ -389,7 +395,8 @@ impl Archive {
         }
     }
 
-    /// Checks that the other nodes have read the same marker. After the first move, a node that does not answer stops nothing.
+    /// Checks that the other nodes have read the same marker. Once objects exist, a node that does not respond is
+    /// ignored.
     fn check_shared(&self, place: &Place, folder: &str) -> Result<()> {
         let key = key(place, folder);
         let own = self.ownership.seen.lock().get(&key).map(|seen| seen.id.clone());
@@ -410,7 +417,7 @@ impl Archive {
         Ok(())
     }
 
-    /// Refuses a place that would be lost together with the database.
+    /// Refuses an object store that would be lost together with the database.
     fn check_outside(&self, place: &Place) -> Result<()> {
         let dir = self.vfs.resolve(&self.dir).during("resolve", &self.dir)?;
         let path = std::path::Path::new(place.address().trim_start_matches("file://"));
@@ -437,7 +444,7 @@ impl Archive {
         peers.map_or(Ok(Vec::new()), |peers| peers.reports())
     }
 
-    /// What tells the folder of the database from its copies, and when it was created, in microseconds since the epoch.
+    /// Returns a hash that distinguishes the folder of the database from its copies, and the folder's creation time.
     pub(super) fn fingerprint(&self) -> Result<(String, Option<i64>)> {
         let path = self.vfs.resolve(&self.dir).during("resolve", &self.dir)?;
         let birth = self.vfs.birth(&path).during("inspect", &path)?;

@@ -1,5 +1,6 @@
-//! Requests to one place. Each failure becomes `unavailable` with the address of the place, because the database itself is sound.
-//! During an outage, one request at a time finds out whether it has ended, and the others fail at once.
+//! Requests to one object store. Each failure becomes `unavailable` with the address of the object store, because the
+//! database itself is sound. During an outage, one request at a time finds out whether it has ended, and the others
+//! fail at once.
 
 use std::cell::Cell;
 use std::ops::Range;
@@ -48,9 +49,9 @@ impl Traffic {
 /// A bucket or a folder with objects.
 #[derive(Debug)]
 pub struct Place {
-    /// The path or URL that identifies the place in claims and errors.
+    /// The path or URL that identifies the object store in claims and errors.
     address: String,
-    /// They say how it is reached.
+    /// The endpoint and the region with which it is reached.
     settings: ArchiveSettings,
     /// An error if it cannot be opened, for example without credentials.
     store: Result<Arc<dyn ObjectStore>>,
@@ -61,7 +62,8 @@ pub struct Place {
     is_prepared: AtomicBool,
     /// The cause of an outage, and the time of the next attempt in monotonic microseconds.
     outage: Mutex<Option<(String, u64)>>,
-    /// The last object whose read has failed. The place may answer all other requests, for example if this one is in cold storage.
+    /// The last object whose read has failed. All other requests may succeed, for example if this object is in cold
+    /// storage.
     refused: Mutex<Option<String>>,
 }
 
@@ -99,7 +101,7 @@ impl Place {
         format!("{}/{name}", self.address.trim_end_matches('/')).into()
     }
 
-    /// Whether its last request got no answer.
+    /// Whether its last request got no response.
     pub fn is_away(&self) -> bool {
         self.outage.lock().is_some()
     }
@@ -114,7 +116,7 @@ impl Place {
         }
     }
 
-    /// See [`test_store`].
+    /// See [`check_capabilities`].
     pub(super) fn test(&self, folder: &str, probe: &str) -> Result<()> {
         self.ask(|store| test_store(store, folder, probe))
     }
@@ -131,7 +133,7 @@ impl Place {
     /// See [`ObjectStore::read`].
     pub fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Option<(Bytes, u64)>> {
         let note = |error: &Error| {
-            // A thread that must not wait has not asked.
+            // A non-blocking call fails with another reason, before it sends a request.
             if error.reason() == Some(Reason::ArchiveUnavailable) {
                 *self.refused.lock() = Some(name.to_owned());
             }
@@ -158,7 +160,7 @@ impl Place {
         self.ask(|store| store.folders(folder))
     }
 
-    /// See [`ObjectStore::remains`].
+    /// See [`ObjectStore::list_leftovers`].
     pub fn remains(&self, folder: &str) -> Result<Vec<String>> {
         self.ask(|store| store.remains(folder))
     }
@@ -181,7 +183,8 @@ impl Place {
         }
         supervision::rest();
         let answer = request(&**store);
-        // A place that refuses one kind of request may answer the others.
+        // Only `unavailable` is an outage, because an object store that refuses one kind of request may serve the
+        // others.
         let outage = answer.as_ref().err().filter(|error| error.code() == Code::Unavailable);
         *self.outage.lock() =
             outage.map(|error| (self.cause(error), self.clock.monotonic_us() + PAUSE_US));

@@ -84,8 +84,8 @@ impl ArchiveSettings {
         !self.place.is_empty() && !self.bring_back
     }
 
-    /// Whether a backup refers to archived segments instead of copying them. `lacks_room` says that it has references, and that
-    /// their copies are not known to fit.
+    /// Whether a backup refers to archived segments instead of copying them. `lacks_space` means that it has
+    /// references, and that their copies are not known to fit.
     pub(crate) fn refers(&self, lacks_room: bool) -> bool {
         self.backups == "references" || self.backups.is_empty() && lacks_room
     }

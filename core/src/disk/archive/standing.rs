@@ -1,18 +1,19 @@
-//! Decides whether a folder of a database owns the objects in a place. Nothing here accesses a file or the place.
+//! Decides whether a folder of a database owns the objects in an object store. Nothing here accesses a file or the
+//! object store.
 //!
 //! | what differs | between the original and |
 //! |---|---|
 //! | the fingerprint of the folder: its machine, path and inode | a copy of the files |
 //! | the token, which an owner replaces at each start and at intervals | a snapshot of the whole disk or machine |
-//! | the incarnation | the other side of a recovery |
+//! | the log generation | the other side of a recovery |
 //!
-//! A copy of the files knows that it is one. In the other two cases, neither side can tell. So the one that notices it disputes the
-//! ownership, and no copy changes objects until an operator has decided.
+//! A copy of the files knows that it is one. In the other two cases, neither side can tell. So the one that notices it
+//! disputes the ownership, and no copy changes objects until an operator has decided.
 
 use super::claims::Claims;
 use super::marker::Marker;
 
-/// What a folder knows about itself.
+/// The facts about the local folder from which its ownership is decided.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Evidence<'a> {
     pub fingerprint: &'a str,
@@ -23,7 +24,7 @@ pub(super) struct Evidence<'a> {
     pub claims: &'a Claims,
     /// The term of its claim of these objects, if it has one.
     pub claimed_term: Option<u64>,
-    /// Whether the place has objects in the folder. This only matters without a marker.
+    /// Whether the object store has objects in the folder. This only matters without a marker.
     pub has_objects: bool,
     /// Whether this process has owned them before.
     pub has_owned: bool,
@@ -31,7 +32,7 @@ pub(super) struct Evidence<'a> {
     pub has_owning_peer: bool,
 }
 
-/// The result.
+/// Whether the local folder owns the objects, and what it may do to the marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Standing {
     /// The marker names this folder.
@@ -46,6 +47,7 @@ pub(super) enum Standing {
     Misplaced,
 }
 
+/// Decides the ownership from the newest marker, if there is one, and from the local facts.
 pub(super) fn standing(marker: Option<&Marker>, own: &Evidence<'_>) -> Standing {
     let all = &own.claims.claims;
     // A node that has joined is younger than its database too.
@@ -64,13 +66,13 @@ pub(super) fn standing(marker: Option<&Marker>, own: &Evidence<'_>) -> Standing 
         return if is_recovered { Standing::Disputing } else { Standing::Stranger };
     }
     match token {
-        // The marker may have been copied from another place with the objects.
+        // The marker may have been copied from another object store with the objects.
         Some(token) if all.iter().any(|claim| claim.tokens.contains(token)) => Standing::Owner,
         Some(_) if own.has_owning_peer && !own.has_owned => Standing::Entitled,
         Some(_) if own.claimed_term.is_some_and(|term| term < marker.term) => Standing::Stranger,
         Some(_) => Standing::Disputing,
         None if own.has_owning_peer => Standing::Entitled,
-        // Two folders look like the original, and the other one was only the first to ask.
+        // Two folders look like the original, and the other one was only the first to write a marker.
         None if marker.term == 1 && all.is_empty() && !is_copy && !own.is_replica => {
             Standing::Disputing
         }

@@ -1,7 +1,8 @@
-//! What a copied or moved folder gets from the folder that it came from. It has the claims of that one, with its fingerprint.
+//! The claims that a copied or moved folder inherits. They still have the fingerprint of the original folder.
 //!
-//! A folder that takes over a place succeeds the folder that has claimed this place, and no other one. It gets the former places and the
-//! backups of that predecessor. All other inherited claims stay as they are until an operator names them.
+//! A folder that takes over an object store succeeds the folder that has claimed this object store, and no other one.
+//! It gets the former object stores and the backups of that predecessor. All other inherited claims stay as they are
+//! until an operator names them.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use super::claims::{Claim, Claims};
 use super::{Archive, Place};
 use crate::error::{Code, Error, Result, Storage};
 
-/// A folder in a place that another copy of the database has claimed, or this folder before it was moved.
+/// A folder in an object store that another copy of the database has claimed, or this folder before it was moved.
 #[derive(Debug)]
 pub(crate) struct Inherited {
     pub place: Arc<Place>,
@@ -56,8 +57,8 @@ impl Archive {
         self.change_claims(succeed).map(drop)
     }
 
-    /// Ends the state of a copy for a node of a cluster. Inherited claims only keep their endpoints, because the marker lists the
-    /// former places.
+    /// Gives the inherited claims of a node of a cluster its own fingerprint, so that it no longer counts as a copy.
+    /// They only keep their endpoints, because the marker lists the former object stores.
     pub(super) fn adopt_claims(&self, own: &str) -> Result<()> {
         let adopt = |claim: &mut Claim| (claim.fingerprint, claim.term) = (own.to_owned(), 0);
         self.change_claims(|it| {
@@ -66,8 +67,8 @@ impl Archive {
         .map(drop)
     }
 
-    /// Refuses to let a copy of the folder continue the backup of its original at `address`. Its erasures would reach that backup, and
-    /// the original could not continue it any more.
+    /// Refuses to let a copy of the folder continue the backup of its original at `address`. Its erasures would reach
+    /// that backup, and the original could not continue it any more.
     pub(crate) fn check_backup(&self, address: &str, is_new: bool) -> Result<()> {
         let Claims { claims, backups, has_claimed, .. } = self.claims()?;
         if claims.is_empty()
@@ -76,7 +77,7 @@ impl Archive {
             return Ok(());
         }
         let (own, born_us) = self.fingerprint()?;
-        // Earlier versions wrote no claims, so only its age tells a copy of such a folder.
+        // Earlier versions wrote no claims, so a copy of such a folder is recognised only by its age.
         let is_copy = match claims.is_empty() {
             true => self.identity().is_before(born_us),
             false => claims.iter().any(|it| it.fingerprint != own),

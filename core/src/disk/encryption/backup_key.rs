@@ -1,5 +1,5 @@
-//! The key of a backup that has objects instead of files. All nodes encrypt with it, although their folders have different keys.
-//! The backup contains it, encrypted with a master key. The objects of an archive have such keys too.
+//! The key of a backup that has objects instead of files. All nodes encrypt with it, although their folders have
+//! different keys. The backup contains it, encrypted with a master key. The objects of an archive have such keys too.
 
 use std::path::Path;
 
@@ -69,8 +69,9 @@ impl Field for BackupKey {
 }
 
 impl EncryptedVfs {
-    /// Returns a new key for a backup of the folder `dir`, wrapped with the master key of this folder. Returns `None` if the
-    /// folder is not encrypted, or if the backup can keep its key `current`, because the master key of the folder is not newer.
+    /// Returns a new key for a backup of the folder `dir`, wrapped with the master key of this folder. Returns `None`
+    /// if the folder is not encrypted, or if the backup can keep its key `current`, because the master key of the
+    /// folder is not newer.
     pub(crate) fn next_backup_key(
         &self,
         dir: &Path,

@@ -1,6 +1,7 @@
-//! Corrects single wrong bits in an encrypted file. One wrong bit makes a whole page unreadable, so the checksums of the
-//! content cannot locate it. Instead, each of the 32,768 bits of the page is tried, until the tag is right. The tag makes the
-//! correction certain. This takes about a tenth of a second for a page, and whole bytes would take 32 times as long.
+//! Corrects single wrong bits in an encrypted file. One wrong bit makes a whole page unreadable, so the checksums of
+//! the content cannot locate it. Instead, each of the 32,768 bits of the page is tried, until the tag is right. The
+//! tag makes the correction certain. This takes about a tenth of a second for a page, and whole bytes would take 32
+//! times as long.
 //!
 //! Readers never do this, so that they report the damage. A correction replaces one byte in place.
 
@@ -16,8 +17,8 @@ use super::{COPY_OFFSET, EncryptedVfs, read_preamble};
 use crate::disk::{Access, VfsFile};
 
 impl EncryptedVfs {
-    /// Corrects each page of the file at `path` that has one wrong bit. Returns their offsets in the stored file. Changes
-    /// only encrypted files in folders that this process has locked.
+    /// Corrects each page of the file at `path` that has one wrong bit. Returns their offsets in the stored file.
+    /// Changes only encrypted files in folders that this process has locked.
     pub(crate) fn correct_bits(&self, path: &Path) -> io::Result<Vec<u64>> {
         if !self.is_owned(path) || self.folder(path).map_err(io::Error::other)?.is_none() {
             return Ok(Vec::new());
@@ -103,7 +104,8 @@ impl EncryptedVfs {
     }
 }
 
-/// Finds the bit with which the `bytes` at `offset` are right, and changes it in the file. Returns the offset of its byte.
+/// Finds the bit with which the `bytes` at `offset` are right, and changes it in the file. Returns the offset of its
+/// byte.
 fn correct(
     file: &dyn VfsFile,
     offset: u64,

@@ -1,5 +1,5 @@
-//! An encrypted file. It is used like any other file, at any offset and in pieces of any length. `docs/internals/format/encryption.md`
-//! specifies its bytes.
+//! An encrypted file. It is used like any other file, at any offset and in pieces of any length.
+//! `docs/internals/format/encryption.md` specifies its bytes.
 //!
 //! ```text
 //!   page 0     1 … 4            5             6         7         …
@@ -7,13 +7,13 @@
 //!              the last chunk   preamble
 //! ```
 //!
-//! The content is divided into chunks, and each is encrypted on its own. A complete chunk is written once, at its own place.
-//! The last chunk is incomplete, and every write changes it. It must not be overwritten, because a power loss could destroy
-//! bytes that were synced before. So each version of it is written to another slot, and no slot is used again before a later
-//! version is durable. The slot also contains the length of the file.
+//! The content is divided into chunks, and each is encrypted on its own. A complete chunk is written once, at its own
+//! place. The last chunk is incomplete, and every write changes it. It must not be overwritten, because a power loss
+//! could destroy bytes that were synced before. So each version of it is written to another slot, and no slot is used
+//! again before a later version is durable. The slot also contains the length of the file.
 //!
-//! - Every piece gets a new random nonce. So none repeats, whatever is written again after a crash, in a restored folder, or
-//!   in a copy of it.
+//! - Every piece gets a new random nonce. So none repeats, whatever is written again after a crash, in a restored
+//!   folder, or in a copy of it.
 //! - Each piece is bound to its file by the key, and to its page and version. So exchanged pieces are detected.
 //! - Bytes are only appended or cut. `rewrite.rs` replaces the whole file for other changes.
 
@@ -83,13 +83,13 @@ impl Tail {
 /// The state of the slots.
 #[derive(Clone, Copy, Debug, Default)]
 struct Slots {
-    /// The version in the newest slot, and the slot.
+    /// The version in the newest slot.
     version: u64,
     /// The index of the slot that was written last. `None` in a new file.
     newest: Option<usize>,
     /// The last version that this process has synced.
     durable: u64,
-    /// Slots that may contain the last durable version.
+    /// A bit for each slot that may contain the last durable version, and must not be overwritten.
     needed: u8,
     /// Whether no page follows the complete chunks. A failed or interrupted write can leave pages there.
     is_cut: bool,
@@ -106,7 +106,7 @@ impl Slots {
         free().find(|slot| Some(*slot) != self.newest).or_else(|| free().next())
     }
 
-    /// Notes that everything up to the version in the newest slot at that time is durable.
+    /// Records the end of a sync. `at_sync` is the state at its start, whose newest version is durable now.
     fn synced(&mut self, then: &Slots) {
         if let Some(newest) = then.newest.filter(|_| then.version >= self.durable) {
             self.durable = then.version;
@@ -138,7 +138,7 @@ pub(super) struct EncryptedFile {
 }
 
 impl EncryptedFile {
-    /// Makes a new file of an empty one.
+    /// Initialises an empty file as an encrypted one.
     pub fn create(
         file: Arc<dyn VfsFile>,
         folder: &FolderKeys,
@@ -234,10 +234,12 @@ impl EncryptedFile {
         while !buf.is_empty() {
             let chunk = offset / CHUNK_BYTES as u64;
             let within = (offset % CHUNK_BYTES as u64) as usize;
+            // The incomplete last chunk is in memory.
             if chunk == tail.chunks() {
                 buf.copy_from_slice(&tail.rest[within..within + buf.len()]);
                 return Ok(());
             }
+            // This thread may have decrypted the chunk in its previous read.
             if let Some(text) = pages.last_text(&tail.content, chunk) {
                 let taken = (CHUNK_BYTES - within).min(buf.len());
                 let (out, rest) = std::mem::take(&mut buf).split_at_mut(taken);
@@ -246,6 +248,7 @@ impl EncryptedFile {
                 offset += taken as u64;
                 continue;
             }
+            // Read a batch of pages, and decrypt them in place.
             let count = (within + buf.len()).div_ceil(CHUNK_BYTES).min(CHUNKS_AT_ONCE);
             let count = count.min((tail.chunks() - chunk) as usize);
             let bytes = pages.overwrite(count * PAGE_BYTES);
@@ -273,8 +276,8 @@ impl EncryptedFile {
         Ok(())
     }
 
-    /// Reads from a version of a chunk that was synced before the chunk was complete. A power loss may have prevented the
-    /// write of the complete one.
+    /// Reads from a version of a chunk that was synced before the chunk was complete. A power loss may have prevented
+    /// the write of the complete one.
     fn read_earlier(&self, chunk: u64, out: &mut [u8], within: usize) -> io::Result<()> {
         let mut pages = read_slots(&*self.file)?;
         let mut found: Option<(u64, Vec<u8>)> = None;
@@ -341,6 +344,7 @@ impl EncryptedFile {
             self.cut_pages(chunk)?;
             slots.is_cut = true;
         }
+        // Write each chunk that becomes complete to its own page.
         let mut begun = &tail.rest[..];
         let head = PageHead { version: slots.version + 1, ..PageHead::default() };
         while begun.len() + bytes.len() >= CHUNK_BYTES {
@@ -367,6 +371,7 @@ impl EncryptedFile {
             self.file.write_all_at(&pages, (first - before as u64) * PAGE_BYTES as u64)?;
             chunk += count as u64;
         }
+        // Write the remaining bytes and the new length to a slot.
         let content = tail.content.clone();
         let rest = [begun, bytes].concat();
         self.store_tail(slots, Tail { content, size, rest })?;

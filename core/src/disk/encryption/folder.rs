@@ -6,10 +6,11 @@
 //! ```
 //!
 //! So another master key replaces one small file, in one step, however large the database is. New files then use a new
-//! folder key, and earlier ones are dropped when no file needs them. Without this file, the folder could not be read any more, so there is a copy of it.
+//! folder key, and earlier ones are dropped when no file needs them. Without this file, the folder could not be read
+//! any more, so there is a copy of it.
 //!
-//! The file is a text with one fact per line. The last lines are a tag and a checksum. The checksum distinguishes a damaged
-//! file from one that another master key has encrypted.
+//! The file is a text with one fact per line. The last lines are a tag and a checksum. The checksum distinguishes a
+//! damaged file from one that another master key has encrypted.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -109,8 +110,8 @@ impl FolderKeys {
         }
     }
 
-    /// Adds a key for new files. Notes that the current master key was replaced at this time. The keys then get the newest
-    /// master key when they are stored.
+    /// Adds a key for new files. Notes that the current master key was replaced at this time. The keys then get the
+    /// newest master key when they are stored.
     pub fn rotate(&mut self, random: &dyn Random, now: Timestamp) {
         let (newest, _) = self.newest();
         self.keys.insert(newest + 1, FolderKey::new(Secret::random(random)));
@@ -175,7 +176,8 @@ impl FolderKeys {
         Err(Error::new(Code::PreconditionFailed, detail))
     }
 
-    /// Refuses if the folder `dir` does not use the last key of `master`. Its owner would delete the key that it needs.
+    /// Refuses if the folder `dir` does not use the last key of `master`. Its owner would delete the key that it
+    /// needs.
     pub fn check_has_newest(&self, files: &dyn Vfs, dir: &Path, master: &MasterKey) -> Result<()> {
         let masters = master.get(files)?;
         let newest = &masters.newest().id;
@@ -192,8 +194,8 @@ impl FolderKeys {
         Err(Error::new(Code::PreconditionFailed, detail))
     }
 
-    /// Stores the keys in the folder `dir`, encrypted with their master key, or with the newest one if they are new or rotated.
-    /// They are replaced in one step.
+    /// Stores the keys in the folder `dir`, encrypted with their master key, or with the newest one if they are new or
+    /// rotated. They are replaced in one step.
     pub fn store(
         &mut self,
         files: &dyn Vfs,
@@ -229,7 +231,7 @@ impl FolderKeys {
     }
 }
 
-/// What the key of a folder is bound to.
+/// The associated data that binds a wrapped key to its folder and its number.
 fn bound_to(folder: &[u8; 16], number: u32) -> [u8; 20] {
     let mut bytes = [0; 20];
     bytes[..16].copy_from_slice(folder);
@@ -252,7 +254,7 @@ fn refuse(facts: &Facts<'_>, path: &Path, given: &str) -> Error {
     })
 }
 
-/// The facts in a file of keys. They are not verified yet.
+/// The fields of a key file. They are not authenticated yet.
 struct Facts<'t> {
     id: [u8; 16],
     has_plain_files: bool,
@@ -329,8 +331,8 @@ pub(super) fn read(files: &dyn Vfs, path: &Path) -> Result<Option<String>> {
     }
 }
 
-/// The keys of the folder `dir`. Returns `None` if it is not encrypted. If their file is missing or damaged, its copy is used.
-/// If `mends`, both files are then made equal.
+/// The keys of the folder `dir`. Returns `None` if it is not encrypted. If their file is missing or damaged, its copy
+/// is used. With `repair`, both files are then made equal.
 pub fn load(
     files: &dyn Vfs,
     dir: &Path,

@@ -1,5 +1,5 @@
-//! Encryption of one piece of data. Both ciphers add a tag that detects every change of the piece and of the data that it
-//! is bound to (AEAD, RFC 5116).
+//! Encryption of one piece of data. Both ciphers add a tag that detects every change of the piece and of the data that
+//! it is bound to (AEAD, RFC 5116).
 
 use ring::aead::{AES_256_GCM, Aad, Algorithm, CHACHA20_POLY1305, LessSafeKey, Tag, UnboundKey};
 use zeroize::Zeroizing;
@@ -105,7 +105,7 @@ impl DataKey {
         DataKey(LessSafeKey::new(key.expect("both ciphers have keys of 32 bytes")))
     }
 
-    /// Encrypts `text` in place and returns its tag. `nonce` must be new.
+    /// Encrypts `text` in place and returns its tag, which also covers the associated data `aad`. `nonce` must be new.
     pub fn encrypt(&self, nonce: Nonce, bound_to: &[u8], text: &mut [u8]) -> [u8; TAG_BYTES] {
         let nonce = ring::aead::Nonce::assume_unique_for_key(nonce);
         let tag = self.0.seal_in_place_separate_tag(nonce, Aad::from(bound_to), text);
@@ -113,7 +113,7 @@ impl DataKey {
         tag.as_ref().try_into().expect("tags have 16 bytes")
     }
 
-    /// Decrypts `text` in place. Returns false if it was changed, or belongs to another key or place. Its content is then
+    /// Decrypts `text` in place. Returns false if it was changed, or if the key or `aad` differs. Its content is then
     /// undefined.
     #[must_use]
     pub fn decrypt(&self, nonce: Nonce, bound_to: &[u8], text: &mut [u8], tag: &[u8]) -> bool {
@@ -157,7 +157,7 @@ pub fn wrap(
 /// Length of a secret that is encrypted with another key.
 pub const WRAPPED_BYTES: usize = NONCE_BYTES + KEY_BYTES + TAG_BYTES;
 
-/// Decrypts a secret that [`wrap`] has encrypted. Returns `None` for another key, or if it was changed.
+/// Decrypts a secret that [`wrap_key`] has encrypted. Returns `None` for another key, or if it was changed.
 pub fn unwrap(key: &DataKey, bound_to: &[u8], wrapped: &[u8; WRAPPED_BYTES]) -> Option<Secret> {
     let (head, tag) = wrapped.split_at(NONCE_BYTES + KEY_BYTES);
     let (nonce, encrypted) = head.split_first_chunk().expect("the head begins with the nonce");

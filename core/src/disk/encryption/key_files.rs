@@ -10,7 +10,7 @@ use crate::disk::replace::replace_file;
 use crate::disk::{Access, Vfs};
 use crate::error::{Result, Storage};
 
-/// The condition of these files. Their checksums decide, so no master key is needed.
+/// Which of the two key files are intact. Their checksums decide, so no master key is needed.
 #[derive(Debug, Default)]
 pub(crate) struct KeyFiles {
     /// The text of the first intact one.

@@ -1,8 +1,9 @@
-//! The master key of a database. It encrypts only the file `encryption`, which contains the keys of the folder. It comes from
-//! a file, the environment, the caller or a program, and is requested whenever it is needed.
+//! The master key of a database. It encrypts only the file `encryption`, which contains the keys of the folder. It
+//! comes from a file, the environment, the caller or a program, and is requested whenever it is needed.
 //!
-//! This source can contain several master keys, the newest last. A folder is encrypted with one of them. So the operator adds
-//! a new key to the source before it replaces the one in use, and the earlier ones still open earlier backups.
+//! This source can contain several master keys, the newest last. A folder is encrypted with one of them. So the
+//! operator adds a new key to the source before it replaces the one in use, and the earlier ones still open earlier
+//! backups.
 
 use std::fmt;
 use std::io::ErrorKind;
@@ -70,15 +71,16 @@ impl Masters {
         self.0.iter().find(|master| master.id == id)
     }
 
-    /// The place of the key with this id. Newer keys have higher ones.
+    /// The index of the key with this id. Newer keys have higher ones.
     pub fn position(&self, id: &str) -> Option<usize> {
         self.0.iter().position(|master| master.id == id)
     }
 }
 
 impl MasterKey {
-    /// A master key: the base64 of 32 random bytes, or the name of a file that contains it. After a change of the master key,
-    /// the text or the file contains the earlier keys too, separated by white space, and the newest one last.
+    /// A master key: the base64 of 32 random bytes, or the name of a file that contains it. After a change of the
+    /// master key, the text or the file contains the earlier keys too, separated by white space, and the newest one
+    /// last.
     ///
     /// ```
     /// use blockdb::MasterKey;
@@ -92,8 +94,8 @@ impl MasterKey {
         }
     }
 
-    /// The master key of the environment. `BLOCKDB_MASTER_KEY` contains it or names its file, and `BLOCKDB_MASTER_KEY_COMMAND`
-    /// is a program that prints it. Returns `None` if neither is set.
+    /// The master key of the environment. `BLOCKDB_MASTER_KEY` contains it or names its file, and
+    /// `BLOCKDB_MASTER_KEY_COMMAND` is a program that prints it. Returns `None` if neither is set.
     pub fn of_environment() -> Option<MasterKey> {
         let variable = |name: &str| std::env::var(name).ok().filter(|text| !text.trim().is_empty());
         let given = variable("BLOCKDB_MASTER_KEY").map(|key| MasterKey::new(&key));
@@ -107,8 +109,8 @@ impl MasterKey {
         MasterKey(Source::File(path.into()))
     }
 
-    /// A master key from a program. `line` is split at white space, and run without a shell and with the additional argument
-    /// `master`. It must print the key within ten seconds.
+    /// A master key from a program. `line` is split at white space, and run without a shell and with the additional
+    /// argument `master`. It must print the key within ten seconds.
     pub fn command(line: &str) -> Result<MasterKey> {
         Ok(MasterKey(Source::Command(SigningCommand::parse(line)?)))
     }

@@ -1,22 +1,22 @@
-//! Encryption at rest, as a layer of the file system. The engine reads and writes files as always. This layer stores them
-//! encrypted if their folder is encrypted. So everything that uses files works with encrypted ones: backups, repairs,
-//! verification, and copies between nodes, of which each can have its own keys.
+//! Encryption at rest, as a layer of the file system. The engine reads and writes files as always. This layer stores
+//! them encrypted if their folder is encrypted. So everything that uses files works with encrypted ones: backups,
+//! repairs, verification, and copies between nodes, of which each can have its own keys.
 //!
 //! | file | content |
 //! |---|---|
-//! | `key.rs` | the ciphers |
-//! | `master.rs`, `folder.rs`, `preamble.rs` | the keys: of the operator, of a folder, of a file |
+//! | `cipher.rs` | the ciphers |
+//! | `master_key.rs`, `folder_keys.rs`, `preamble.rs` | the keys: of the operator, of a folder, of a file |
 //! | `backup_key.rs` | the key of a backup that has objects instead of files |
-//! | `key_files.rs` | damage in the files with the keys of a backup folder |
+//! | `key_file_repair.rs` | damage in the files with the keys of a backup folder |
 //! | `file.rs` | the format of an encrypted file |
-//! | `node.rs` | open files, which can be replaced while they are in use |
+//! | `file_node.rs` | open files, which can be replaced while they are in use |
 //! | `vfs.rs` | the calls of the file system |
 //! | `rewrite.rs` | encrypts the files of a folder that is in use, and gives them the newest folder key |
-//! | `outdated.rs` | finds the files that are not encrypted with this key, and drops earlier keys |
-//! | `bits.rs` | corrects single wrong bits |
+//! | `outdated_files.rs` | finds the files that are not encrypted with this key, and drops earlier keys |
+//! | `error_correction.rs` | corrects single wrong bits |
 //!
-//! The log is not encrypted by this layer. It encrypts its frames itself (`log/cipher.rs`): each commit writes some hundred
-//! bytes, and its search for torn writes needs the heads of the frames.
+//! The log is not encrypted by this layer. It encrypts its frames itself (`log/cipher.rs`): each commit writes some
+//! hundred bytes, and its search for torn writes needs the heads of the frames.
 
 mod backup_key;
 mod bits;
@@ -57,8 +57,8 @@ use crate::error::{Code, Error, Result};
 use crate::host::Random;
 use crate::host::sync::{ArcSwap, Mutex, RwLock};
 
-/// Whether this layer encrypts a file of an encrypted folder. `path` is relative to the folder. Signing keys and the token of
-/// the administrator are left out, because people copy them to other places.
+/// Whether this layer encrypts a file of an encrypted folder. `path` is relative to the folder. Signing keys and the
+/// token of the administrator are left out, because people copy them to other places.
 fn holds_data(path: &Path) -> bool {
     let path = within_group(path);
     let is_for_people =
@@ -66,14 +66,15 @@ fn holds_data(path: &Path) -> bool {
     DATA.iter().any(|name| path.starts_with(name)) && !is_for_people
 }
 
-/// The folders and files of a database that this layer encrypts. A file that is replaced is written under its temporary
-/// name first.
+/// The folders and files of a database that this layer encrypts. A file that is replaced is written under its
+/// temporary name first.
 const DATA: [&str; 7] =
     ["shard", "collections", "global_metadata", "copying", "copying.tmp", "ended", "ended.tmp"];
 /// The folders of logs, which encrypt themselves.
 const LOGS: [&str; 2] = ["log", "raft"];
 
-/// Removes `groups/<number>` from the beginning of a path. Such a folder has the layout of the database, and uses its keys.
+/// Removes `groups/<number>` from the beginning of a path. Such a folder has the layout of the database, and uses its
+/// keys.
 fn within_group(path: &Path) -> &Path {
     let Ok(rest) = path.strip_prefix("groups") else { return path };
     let mut parts = rest.components();
@@ -81,8 +82,8 @@ fn within_group(path: &Path) -> &Path {
     if number.is_some() { parts.as_path() } else { path }
 }
 
-/// Whether the keys in the folder `dir` apply to `path`: to the folder itself, its data and its logs. Another database in a
-/// folder below has its own keys.
+/// Whether the keys in the folder `dir` apply to `path`: to the folder itself, its data and its logs. Another database
+/// in a folder below has its own keys.
 fn applies_to(dir: &Path, path: &Path) -> bool {
     path.strip_prefix(dir).map(within_group).is_ok_and(|rest| {
         rest.as_os_str().is_empty() || DATA.iter().chain(&LOGS).any(|name| rest.starts_with(name))
@@ -121,14 +122,14 @@ struct Shared {
     files: Arc<dyn Vfs>,
     /// The source of keys and nonces.
     random: Arc<dyn Random>,
-    /// The source of the master key. `rotate` replaces it while it holds `changing_keys`.
+    /// The source of the master key. `rotate` replaces it while it holds `key_change_lock`.
     master: Mutex<MasterKey>,
-    /// Caches which folders are encrypted. It is locked after `changing_keys`, and not while keys
-    /// are read from disk.
+    /// Caches which folders are encrypted. It is locked after `key_change_lock`, and not while keys are read from
+    /// disk.
     folders: RwLock<Folders>,
     /// Locked exclusively while names change, so that a node always belongs to the file at its path.
     names: RwLock<()>,
-    /// The open files in the folders of `owned`, so that all handles of a file share one node.
+    /// The open files in `locked_dirs`, so that all handles of a file share one node.
     nodes: Mutex<HashMap<PathBuf, Weak<Node>>>,
     /// Folders that this process has locked. Nothing else changes their files.
     owned: RwLock<Vec<PathBuf>>,
@@ -153,7 +154,7 @@ impl fmt::Debug for EncryptedVfs {
 }
 
 impl EncryptedVfs {
-    /// A layer over `files`. The master key is requested when an encrypted folder is opened or created.
+    /// A layer over `inner`. The master key is requested when an encrypted folder is opened or created.
     pub fn new(files: Arc<dyn Vfs>, random: Arc<dyn Random>, master: MasterKey) -> Self {
         let shared = Shared {
             files,
@@ -185,11 +186,13 @@ impl EncryptedVfs {
         &self.shared.random
     }
 
-    /// The keys of the encrypted folder that contains `path`. Returns `None` if there is none. Refuses a wrong master key.
+    /// The keys of the encrypted folder that contains `path`. Returns `None` if there is none. Refuses a wrong master
+    /// key.
     pub(crate) fn keys(&self, path: &Path) -> Result<Option<Arc<FolderKeys>>> {
         Ok(self.folder(path)?.map(|folder| folder.keys.load_full()))
     }
 
+    /// Finds the encrypted folder that contains `path`. Its keys are loaded at the first use.
     fn folder(&self, path: &Path) -> Result<Option<Arc<Folder>>> {
         let parent = path.parent().unwrap_or(path);
         {
@@ -236,8 +239,9 @@ impl EncryptedVfs {
         Ok(())
     }
 
-    /// Makes `dir` an encrypted folder: its new files are encrypted from now on. If it `has_plain_files`, they stay readable
-    /// until [`EncryptedVfs::encrypt_files`] has encrypted them. Does nothing if the folder is encrypted already.
+    /// Makes `dir` an encrypted folder: its new files are encrypted from now on. If it `has_plain_files`, they stay
+    /// readable until [`EncryptedVfs::encrypt_files`] has encrypted them. Does nothing if the folder is encrypted
+    /// already.
     pub fn begin(&self, dir: &Path, has_plain_files: bool) -> Result<()> {
         let _turn = self.shared.changing_keys.lock();
         if self.folder(dir)?.is_some() {
@@ -249,8 +253,8 @@ impl EncryptedVfs {
         Ok(())
     }
 
-    /// Replaces the master key of the folder `dir` by the newest one of `master`. New files get another folder key. A crash
-    /// leaves the old or the new master key.
+    /// Replaces the master key of the folder `dir` by the newest one of `master`. New files get another folder key. A
+    /// crash leaves the old or the new master key.
     pub fn rotate(&self, dir: &Path, master: MasterKey, now: Timestamp) -> Result<()> {
         let _turn = self.shared.changing_keys.lock();
         let Some(folder) = self.folder(dir)? else {
@@ -265,8 +269,9 @@ impl EncryptedVfs {
         Ok(())
     }
 
-    /// Lets this process read the folder `to` with the keys of `from`, if they were its keys at an earlier time. The files of
-    /// `to` can still have an earlier master key. If `from` has dropped folder keys of `to`, that master key is needed.
+    /// Lets this process read the folder `to` with the keys of `from`, if they were its keys at an earlier time. The
+    /// files of `to` can still have an earlier master key. If `from` has dropped folder keys of `to`, that master key
+    /// is needed.
     pub fn share_keys(&self, from: &Path, to: &Path) -> Result<()> {
         if let Some(source) = self.folder(from)?
             && folder::id_in(&*self.shared.files, to)? == Some(source.keys.load().id)
@@ -287,8 +292,8 @@ impl EncryptedVfs {
         Ok(())
     }
 
-    /// Encrypts the new files of the folder `to` with the keys of `from`, if `from` is encrypted and `to` has no other keys. The
-    /// files that it has stay readable until they are encrypted.
+    /// Encrypts the new files of the folder `to` with the keys of `from`, if `from` is encrypted and `to` has no other
+    /// keys. The files that it has stay readable until they are encrypted.
     pub fn inherit_keys(&self, from: &Path, to: &Path) -> Result<()> {
         let Some(source) = self.folder(from)? else { return Ok(()) };
         let _turn = self.shared.changing_keys.lock();
@@ -298,8 +303,8 @@ impl EncryptedVfs {
             Some(own) => keys.add_earlier(&own),
             None => {}
         }
-        // `to` can have the keys of `from` from before a change of the master key. It needs the newest one before any file is
-        // encrypted with it. Otherwise, nobody could read this file after a crash.
+        // `to` can have the keys of `from` from before a change of the master key. It needs the newest one before any
+        // file is encrypted with it. Otherwise, nobody could read this file after a crash.
         if !folder::has_keys(&*self.shared.files, to, &keys)? {
             keys.has_plain_files = true;
             self.store(to, &mut keys, &self.master())?;
@@ -308,8 +313,8 @@ impl EncryptedVfs {
         Ok(())
     }
 
-    /// Gives the folder `to` the master key of `from`, if that is the newest one. A backup has keys of its own if the original of a
-    /// restored database has begun it. Without this step, it would need an earlier master key for ever.
+    /// Gives the folder `to` the master key of `from`, if that is the newest one. A backup has keys of its own if the
+    /// original of a restored database has begun it. Without this step, it would need an earlier master key for ever.
     pub fn follow_master(&self, from: &Path, to: &Path, now: Timestamp) -> Result<()> {
         let (Some(source), Some(own)) = (self.keys(from)?, self.keys(to)?) else { return Ok(()) };
         let master = self.master();
@@ -331,7 +336,8 @@ impl EncryptedVfs {
         self.shared.nodes.lock().get(path).and_then(Weak::upgrade)
     }
 
-    /// Makes `node` the node of a file, unless another thread has opened the file meanwhile. Returns the node of the file.
+    /// Makes `node` the node of a file, unless another thread has opened the file meanwhile. Returns the node of the
+    /// file.
     fn note(&self, path: &Path, node: Arc<Node>) -> Arc<Node> {
         let mut nodes = self.shared.nodes.lock();
         if let Some(known) = nodes.get(path).and_then(Weak::upgrade) {
@@ -371,6 +377,7 @@ impl EncryptedVfs {
             let what = "the file is not encrypted, or its beginning is damaged";
             return Err(io::Error::other(Error::corrupt(path, 0, what)));
         }
+        // Use the first of the two preambles that yields the key of the file.
         let mut refusal = Error::corrupt(path, 0, "the beginning of the encrypted file is damaged");
         for preamble in [first, copy].into_iter().filter(is_encrypted) {
             match self.data_key(path, &preamble) {

@@ -1,5 +1,5 @@
-//! An open file. All handles of a file in a folder that this process has locked share one node. So they see the same end of
-//! the file, and another file with the same content can replace it while it is in use.
+//! An open file. All handles of a file in a folder that this process has locked share one node. So they see the same
+//! end of the file, and another file with the same content can replace it while it is in use.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -48,8 +48,8 @@ impl Content {
 pub(super) struct Node {
     /// The current path of the file. A rename updates it.
     pub path: Mutex<PathBuf>,
-    /// A rewrite replaces it under the exclusive lock of `changes`, and `make_writable` under
-    /// `is_writable`. Readers load it without a lock.
+    /// A rewrite replaces it while it holds `change_lock` exclusively, and `make_writable` under `is_writable`.
+    /// Readers load it without a lock.
     pub content: ArcSwap<Content>,
     /// Held by every change of the content, and exclusively while the content is replaced.
     pub changes: RwLock<()>,
@@ -143,8 +143,8 @@ impl VfsFile for Handle {
         cut.map(drop)
     }
 
-    // If the content is replaced meanwhile, the new file was synced with everything that was written before. A replacement
-    // that has begun must end first: until its name is durable, a power loss can bring back the old file.
+    // If the content is replaced meanwhile, the new file was synced with everything that was written before. A
+    // replacement that has begun must end first: until its name is durable, a power loss can bring back the old file.
     fn sync_data(&self) -> io::Result<()> {
         let content = {
             let _changes = self.node.changes.read();

@@ -1,5 +1,5 @@
-//! Finds the outdated files of an encrypted folder: those from before its encryption, and those of earlier folder keys.
-//! When none is left, the folder refuses files that are not encrypted, and its earlier keys are dropped.
+//! Finds the outdated files of an encrypted folder: those from before its encryption, and those of earlier folder
+//! keys. When none is left, the folder refuses files that are not encrypted, and its earlier keys are dropped.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -50,8 +50,8 @@ impl EncryptedVfs {
         Ok(Some(progress))
     }
 
-    /// Notes that all files of `dir` are encrypted, and drops its earlier keys. Other files are refused from now on. Does
-    /// nothing if a log still has outdated segments. [`EncryptedVfs::encrypt_files`] must have run before.
+    /// Notes that all files of `dir` are encrypted, and drops its earlier keys. Other files are refused from now on.
+    /// Does nothing if a log still has outdated segments. [`EncryptedVfs::encrypt_files`] must have run before.
     pub fn finish(&self, dir: &Path) -> Result<()> {
         let Some(folder) = self.folder(dir)? else { return Ok(()) };
         let before = folder.keys.load_full();
@@ -121,8 +121,8 @@ impl EncryptedVfs {
         Ok(outdated)
     }
 
-    /// The outdated files of a folder, except for those of logs. The restart point comes first: without the master key, the
-    /// folder cannot be opened any more.
+    /// The outdated files of a folder, except for those of logs. The restart point comes first: without the master
+    /// key, the folder cannot be opened any more.
     pub(super) fn outdated_files(&self, folder: &Folder) -> Result<Vec<Outdated>> {
         let _turn = self.shared.rewriting.lock();
         let mut outdated = self.list_outdated(folder, &mut Vec::new())?;
@@ -130,7 +130,8 @@ impl EncryptedVfs {
         Ok(outdated)
     }
 
-    /// Lists the outdated files, and adds the folders that were searched to `searched`. No file may be rewritten meanwhile.
+    /// Lists the outdated files, and adds the folders that were searched to `searched`. No file may be rewritten
+    /// meanwhile.
     fn list_outdated(&self, folder: &Folder, searched: &mut Vec<PathBuf>) -> Result<Vec<Outdated>> {
         let files = &*self.shared.files;
         let mut outdated = Vec::new();
@@ -148,7 +149,8 @@ impl EncryptedVfs {
                 } else if !entry.name.ends_with(ENDING) {
                     outdated.extend(self.outdated_bytes(folder, &path)?.map(|bytes| (path, bytes)));
                 } else if self.is_owned(&path) {
-                    // A crash has interrupted the rewrite of another file. In other folders, another process is writing it.
+                    // A crash has interrupted the rewrite of another file. In other folders, another process is
+                    // writing it.
                     files.unlink(&path).map_err(|error| Error::storage("remove", &path, error))?;
                 }
             }

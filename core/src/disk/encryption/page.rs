@@ -1,4 +1,5 @@
-//! The pages of an encrypted file. Each has a chunk of the content, or the incomplete last one, and is encrypted on its own.
+//! The pages of an encrypted file. Each has a chunk of the content, or the incomplete last one, and is encrypted on
+//! its own.
 
 use std::sync::Arc;
 
@@ -6,7 +7,7 @@ use super::key::{DataKey, NONCE_BYTES, Nonce, TAG_BYTES};
 
 /// The unit in which files are read and written.
 pub(super) const PAGE_BYTES: usize = 4096;
-/// Nonce, version, length of the file, and needed slots.
+/// Nonce, version, length of the file, and pinned slots.
 pub(super) const HEAD_BYTES: usize = NONCE_BYTES + 8 + 8 + 4;
 /// Bytes of the content in a chunk.
 pub(crate) const CHUNK_BYTES: usize = PAGE_BYTES - HEAD_BYTES - TAG_BYTES;
@@ -35,7 +36,7 @@ impl PageHead {
     }
 }
 
-/// What the text of a page is bound to: its number and its head.
+/// The associated data of a page: its number and its header.
 fn bound_to(number: u64, page: &[u8]) -> [u8; 8 + HEAD_BYTES - NONCE_BYTES] {
     let mut bytes = [0; 8 + HEAD_BYTES - NONCE_BYTES];
     bytes[..8].copy_from_slice(&number.to_le_bytes());
@@ -43,7 +44,7 @@ fn bound_to(number: u64, page: &[u8]) -> [u8; 8 + HEAD_BYTES - NONCE_BYTES] {
     bytes
 }
 
-/// Encrypts the text that begins after the head of a page and has `text_bytes`. The tag follows it.
+/// Encrypts the `plaintext_bytes` after the header of a page in place. The tag follows them.
 pub(super) fn encrypt(
     key: &DataKey,
     number: u64,
@@ -79,12 +80,13 @@ pub(super) fn decrypt<'p>(
 #[derive(Default)]
 pub(super) struct Pages {
     bytes: Vec<u8>,
-    /// The last decrypted chunk. Adjacent reads begin and end in the middle of a chunk, so the next one often needs it again.
+    /// The last decrypted chunk. Adjacent reads begin and end in the middle of a chunk, so the next one often needs it
+    /// again.
     last: Option<Decrypted>,
 }
 
 impl Pages {
-    /// No memory yet.
+    /// An empty buffer, which allocates nothing.
     pub const fn new() -> Self {
         Pages { bytes: Vec::new(), last: None }
     }
@@ -96,7 +98,7 @@ impl Pages {
         Some(&self.bytes[last.at + HEAD_BYTES..][..CHUNK_BYTES])
     }
 
-    /// Memory for other pages.
+    /// Forgets the cached chunk, and returns `size` bytes for other pages.
     pub fn overwrite(&mut self, size: usize) -> &mut [u8] {
         self.last = None;
         self.bytes.resize(self.bytes.len().max(size), 0);
@@ -119,7 +121,7 @@ struct Decrypted {
     at: usize,
 }
 
-/// Identifies the content of an open file until the file is cut. No complete chunk changes in this time.
+/// Identifies the content of an open file until the file is truncated. No complete chunk changes in this time.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ContentId(Arc<()>);
 

@@ -1,5 +1,5 @@
-//! The first 128 bytes of an encrypted file: a file header that names the cipher and the key of the folder, then the key of
-//! the file, encrypted with the key of the folder. It is bound to the header, so it opens no other file.
+//! The first 128 bytes of an encrypted file: a file header that names the cipher and the key of the folder, then the
+//! key of the file, encrypted with the key of the folder. It is bound to the header, so it opens no other file.
 
 use super::folder::FolderKeys;
 use super::key::{Cipher, DataKey, Secret, WRAPPED_BYTES, unwrap, wrap};

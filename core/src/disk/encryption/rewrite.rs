@@ -1,8 +1,8 @@
-//! Replaces files by encrypted copies while they are in use. A file is copied next to it, synced, and renamed. Its open
-//! handles then use the copy. So a crash leaves the old or the new file, and both have the same content.
+//! Replaces files by encrypted copies while they are in use. A file is copied next to it, synced, and renamed. Its
+//! open handles then use the copy. So a crash leaves the old or the new file, and both have the same content.
 //!
-//! Other threads can read the file all the time, and change it while it is copied. Only at the end they wait for a moment, in
-//! which the changed part is copied again.
+//! Other threads can read the file all the time, and change it while it is copied. Only at the end they wait for a
+//! moment, in which the changed part is copied again.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -24,8 +24,8 @@ pub(super) const ENDING: &str = ".encrypting";
 type Edit<'b> = Option<(&'b [u8], u64)>;
 
 impl EncryptedVfs {
-    /// Encrypts the files of `dir` that do not have its newest key. `proceed` is called with the progress before each file,
-    /// and ends the work with its error. The next call continues.
+    /// Encrypts the files of `dir` that do not have its newest key. `on_progress` is called before each file, and its
+    /// error ends the work. The next call continues.
     pub fn encrypt_files(
         &self,
         dir: &Path,
@@ -50,8 +50,8 @@ impl EncryptedVfs {
         }
     }
 
-    /// Gives an encrypted file the newest folder key, unless it has this key. Called before each write, so that a leaked
-    /// earlier key opens nothing that is written after a rotation.
+    /// Gives an encrypted file the newest folder key, unless it has this key. Called before each write, so that a
+    /// leaked earlier key opens nothing that is written after a rotation.
     pub(super) fn renew_key(&self, node: &Arc<Node>) -> io::Result<()> {
         let Some(number) = node.content.load().key_number() else { return Ok(()) };
         let path = node.path.lock().clone();
@@ -71,8 +71,8 @@ impl EncryptedVfs {
         self.rewrite(&folder, &path, node, Some((bytes, offset)))
     }
 
-    /// Replaces a file by an encrypted copy with a new key, in which `edit` replaces the bytes at an offset. Fails with
-    /// `NotFound` if another file has got the name of this one meanwhile.
+    /// Replaces a file by an encrypted copy with a new key, in which `edit` replaces the bytes at an offset. Fails
+    /// with `NotFound` if another file has got the name of this one meanwhile.
     fn rewrite(
         &self,
         folder: &Folder,
@@ -116,7 +116,7 @@ impl EncryptedVfs {
         })
     }
 
-    /// Copies what has changed since, and lets the copy take the place of the file.
+    /// Copies the bytes that have changed during the first copy, and renames the copy over the file.
     fn replace(
         &self,
         path: &Path,
@@ -176,8 +176,8 @@ fn copy(node: &Node, target: &EncryptedFile, mut offset: u64) -> io::Result<()> 
     }
 }
 
-/// Reads up to the end of a chunk. Unreadable bytes become zeros. So the checksums of the content still report the damage,
-/// and the rest of the file stays usable.
+/// Reads up to the end of a chunk. Unreadable bytes become zeros. So the checksums of the content still report the
+/// damage, and the rest of the file stays usable.
 fn read_near_damage(content: &Content, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
     let wanted = CHUNK_BYTES - (offset % CHUNK_BYTES as u64) as usize;
     // After a power loss, a slot can have the beginning of the chunk.

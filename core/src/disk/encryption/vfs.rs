@@ -1,4 +1,5 @@
-//! The calls of the file system. They keep the open nodes and the known folders in step with the names of files.
+//! Implements [`Vfs`] for the encryption layer. Each call keeps the open nodes and the cached folders consistent with
+//! the names of files.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -82,8 +83,9 @@ impl Vfs for EncryptedVfs {
         let dir = path.parent().unwrap_or(path).to_owned();
         let stored = folder::stored_in(&*self.shared.files, &dir).map_err(io::Error::other)?;
         let is_known = {
-            // The folder may have been deleted or replaced since it was used. Its earlier keys are not stored there, so nobody
-            // could read files that are encrypted with them. Or another process has added a key, which must not be lost.
+            // The folder may have been deleted or replaced since it was used. Its earlier keys are not stored there,
+            // so nobody could read files that are encrypted with them. Or another process has added a key, which must
+            // not be lost.
             let mut folders = self.shared.folders.write();
             folders.encrypted.retain(|it| {
                 let keys = it.keys.load();

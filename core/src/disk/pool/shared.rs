@@ -33,8 +33,8 @@ impl SharedHandles {
         pool
     }
 
-    /// Closes idle handles until at most `count` are open. Pools with more open files close more of them, beginning with the
-    /// least recently used ones.
+    /// Closes idle handles until at most `count` are open. Pools with more open files close more of them, beginning
+    /// with the least recently used ones.
     pub(super) fn close_idle(&self, count: usize) {
         let pools: Vec<Arc<FilePool>> =
             self.pools.lock().iter().filter_map(Weak::upgrade).collect();

@@ -1,8 +1,8 @@
 //! Writes of up to 256 KiB that go to the disk at once, past the page cache of the system (`O_DIRECT`).
 //!
-//! A commit writes a few hundred bytes and then waits until they are durable. The page cache adds only work to this: the
-//! system copies the page, marks it as dirty, searches for dirty pages and locks them until the disk has them. Without
-//! it, a durable write of one record takes 5 to 8 % less time. A batch that makes the file longer gains more.
+//! A commit writes a few hundred bytes and then waits until they are durable. The page cache adds only work to this:
+//! the system copies the page, marks it as dirty, searches for dirty pages and locks them until the disk has them.
+//! Without it, a durable write of one record takes 5 to 8 % less time. A batch that makes the file longer gains more.
 //!
 //! The disk accepts only whole pages. So the page that a write begins in is kept in memory, and is written again with
 //! the new bytes after the old ones. The system does the same with a page of its cache.
@@ -16,7 +16,8 @@ use crate::host::sync::Mutex;
 
 /// Disks need offsets, lengths and addresses in memory that are multiples of this, or of a smaller number.
 const PAGE_BYTES: usize = 4096;
-/// Longer writes use the page cache. They would gain less, and a replay after a kill would have to read them from the disk.
+/// Longer writes use the page cache. They would gain less, and a replay after a kill would have to read them from the
+/// disk.
 const WRITE_BYTES_MAX: usize = 256 << 10;
 
 /// A second handle of a file, for direct writes. It must see every write to the file.
@@ -30,15 +31,15 @@ struct State {
     file: File,
     /// The write buffer. It has one spare page, so that a part of it is aligned.
     memory: Vec<u8>,
-    /// Where the part of `memory` begins whose address is a multiple of `PAGE_BYTES`.
+    /// Where the part of `buffer` begins whose address is a multiple of `PAGE_BYTES`.
     start: usize,
     /// The offset of the page of the file that this part begins with. `None` if it begins with something else.
     page: Option<u64>,
 }
 
 impl DirectWriter {
-    /// Opens `file` again for direct writes. If the system or its file system does not support them, all writes use the
-    /// page cache.
+    /// Opens `file` again for direct writes. If the system or its file system does not support them, all writes use
+    /// the page cache.
     pub fn new(file: &File) -> Self {
         let mut options = OpenOptions::new();
         options.write(true).custom_flags(rustix::fs::OFlags::DIRECT.bits() as i32);
@@ -59,6 +60,7 @@ impl DirectWriter {
         if bytes.is_empty() || !is_fitting {
             return Ok(false);
         }
+        // Fill the buffer with whole pages: the old bytes of the first page, and then the new bytes.
         let first = offset / PAGE_BYTES as u64 * PAGE_BYTES as u64;
         let before = (offset - first) as usize;
         let count = before + bytes.len();
@@ -74,6 +76,7 @@ impl DirectWriter {
         memory[before..count].copy_from_slice(bytes);
         match file.write_at(&memory[..count], first) {
             Ok(written) if written == count => {
+                // Keep the last page, in which the next write begins.
                 let last = count - PAGE_BYTES;
                 if last > 0 {
                     memory.copy_within(last..count, 0);

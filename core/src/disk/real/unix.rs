@@ -76,13 +76,14 @@ pub fn sync_folder(path: &Path) -> io::Result<()> {
     accept_unsupported(or_sync_simply(&folder, folder.sync_all()))
 }
 
+/// Returns the result of a sync unchanged. Only Apple systems need a fallback.
 #[cfg(not(target_vendor = "apple"))]
 fn or_sync_simply(_: &File, synced: io::Result<()>) -> io::Result<()> {
     synced
 }
 
-/// The standard library syncs with `F_FULLFSYNC`, which also empties the cache of the disk. Some volumes refuse it, such as
-/// network drives. There, `fsync` is all that a program can do. SQLite does the same.
+/// The standard library syncs with `F_FULLFSYNC`, which also empties the cache of the disk. Some volumes refuse it,
+/// such as network drives. There, `fsync` is all that a program can do. SQLite does the same.
 #[cfg(target_vendor = "apple")]
 fn or_sync_simply(file: &File, synced: io::Result<()>) -> io::Result<()> {
     match synced {

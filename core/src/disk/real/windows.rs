@@ -1,7 +1,7 @@
 //! Files on Windows, as far as they differ from those on Unix systems.
 //!
-//! Files are opened so that others can rename, replace and delete them. NTFS then behaves like a Unix file system since
-//! Windows 10 1709. Older systems and other volumes refuse to replace a file that is open.
+//! Files are opened so that others can rename, replace and delete them. NTFS then behaves like a Unix file system
+//! since Windows 10 1709. Older systems and other volumes refuse to replace a file that is open.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
@@ -17,8 +17,8 @@ pub use blockdb_windows::{
 };
 
 /// `ERROR_INVALID_FUNCTION`, `ERROR_ACCESS_DENIED`, `ERROR_INVALID_HANDLE`, `ERROR_NOT_SUPPORTED` and
-/// `ERROR_INVALID_PARAMETER`: the answers of file systems that cannot sync folders, and for folders that this user may not
-/// change.
+/// `ERROR_INVALID_PARAMETER`: the errors of file systems that cannot sync folders, and for folders that this user may
+/// not change.
 const SYNC_REFUSED: [i32; 5] = [1, ACCESS_DENIED, 6, 50, 87];
 const ACCESS_DENIED: i32 = 5;
 const SHARING_VIOLATION: i32 = 32;

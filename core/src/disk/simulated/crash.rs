@@ -140,8 +140,7 @@ fn victim(
     candidates.get(dice.below(candidates.len() as u64) as usize).copied()
 }
 
-/// A change as bytes that cover a range of the file. `None` means zeros, after the file was cut
-/// there.
+/// A change as bytes that cover a range of the file. `None` means zeros, after the file was truncated there.
 struct Layer<'a> {
     range: Range<u64>,
     bytes: Option<&'a [u8]>,
@@ -230,8 +229,8 @@ impl<'a> Unsynced<'a> {
         content
     }
 
-    /// Applies to each sector some, all or none of its changes. Zeros from a cut are applied only
-    /// if the length, which is taken after `moment` changes, includes the cut.
+    /// Applies to each sector some, all or none of its changes. Zeros from a truncation are applied only if it is
+    /// among the first `change_count` changes, which give the length. `density` of 8 sectors get changes.
     fn lay_some(&self, content: &mut Content, moment: usize, density: u64, dice: &mut Dice) {
         let mut layers: Vec<&Layer> = self.layers[..moment].iter().collect();
         layers.extend(self.layers[moment..].iter().filter(|layer| layer.bytes.is_some()));

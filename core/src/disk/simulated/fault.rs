@@ -66,14 +66,17 @@ pub(super) enum Verdict {
     Lose,
 }
 
-/// Counts the operations and injects the faults.
+/// Counts the operations and injects the faults. The mutex of the disk's state guards it.
 #[derive(Default)]
 pub(super) struct Gate {
     pub ops: u64,
     pub count_reads: bool,
+    /// The number of the operation at which the power fails.
     pub crash_at: Option<u64>,
+    /// Each fault, with the number of the operation at which it is due.
     pub faults: Vec<(u64, Fault)>,
     pub full: bool,
+    /// The operations that have succeeded. `None` unless a trace is recorded.
     pub trace: Option<Vec<Op>>,
     crashed: bool,
 }

@@ -40,8 +40,9 @@ pub(super) struct FileNode {
     pub durable: Content,
     /// Changes since the last sync, in order.
     pub pending: Vec<FileOp>,
-    /// The medium before the syncs in `synced`.
+    /// The medium before `recent_syncs`.
     older: Content,
+    /// The changes that each of the last syncs has made durable, oldest first.
     synced: VecDeque<Vec<FileOp>>,
     /// Number of open handles. An unlinked file exists until all are closed.
     pub handles: u32,

@@ -72,7 +72,7 @@ struct Shared {
     observer: Mutex<Option<Observer>>,
 }
 
-/// The content and the faults of a disk, guarded by `Shared::state`.
+/// The content and the faults of a disk, guarded by `SimDiskInner::state`.
 struct State {
     /// The files and folders: as processes see them, and as they are on the medium.
     tree: Tree,
@@ -82,7 +82,7 @@ struct State {
     locks: BTreeSet<NodeId>,
     /// The free space that the disk reports. It does not limit writes.
     free_bytes: Option<u64>,
-    /// Tells its folders from those of its copies.
+    /// Distinguishes its folders from those of its copies.
     volume: u64,
 }
 
@@ -184,8 +184,8 @@ impl SimDisk {
         Self::with_tree(tree, state.volume)
     }
 
-    /// Makes its folders differ from those of disks with another number, as copied folders do. Images keep the number, which is 0 at
-    /// first.
+    /// Makes its folders differ from those of disks with another number, as copied folders do. Images keep the number,
+    /// which is 0 at first.
     pub fn set_volume(&self, volume: u64) {
         self.shared.state.lock().volume = volume;
     }

@@ -84,7 +84,7 @@ impl Folders {
         }
     }
 
-    /// Adds all folders and files that are reachable from `start` to `found`.
+    /// Adds all folders and files below `start` to `reachable`.
     fn reach(&self, start: Target, found: &mut BTreeSet<NodeId>) {
         let mut open = vec![start];
         while let Some(target) = open.pop() {
@@ -139,7 +139,7 @@ impl Tree {
         Tree { now: folders.clone(), durable: folders, pending: Vec::new(), files, ..*self }
     }
 
-    /// The files in `folders`, in the order in which `settled` visits them.
+    /// The files in `folders`, in the order in which `after_crash` visits them.
     pub fn reached_files(&self, folders: &Folders) -> Vec<NodeId> {
         let mut reached = BTreeSet::new();
         folders.reach(Target::Dir(ROOT), &mut reached);

@@ -1,5 +1,6 @@
-//! A job whose tasks arrive one by one. The caller adds tasks, and takes their results in the same order. Helpers work ahead
-//! meanwhile. The caller runs a task itself if it would otherwise wait, so a pipeline also works without any helper.
+//! A job whose tasks arrive one by one. The caller adds tasks, and takes their results in the same order. Helpers work
+//! ahead meanwhile. The caller runs a task itself if it would otherwise wait, so a pipeline also works without any
+//! helper.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -23,7 +24,7 @@ pub struct Pipeline<'p, I, T> {
     len: usize,
 }
 
-/// What the workers of a pipeline share.
+/// The state that the workers of a pipeline share.
 struct Line<'t, I, T> {
     /// Computes the result of one input. It runs without the lock of `queues`.
     task: &'t (dyn Fn(I) -> T + Sync),
@@ -35,11 +36,11 @@ struct Line<'t, I, T> {
     has_result: Condvar,
 }
 
-/// The tasks and the helpers of a pipeline, guarded by `Line::queues`.
+/// The tasks and the helpers of a pipeline, guarded by `PipelineShared::queues`.
 struct Queues<I, T> {
     /// The inputs of the newest tasks, which no worker has taken.
     inputs: VecDeque<I>,
-    /// One place for each task, the oldest first. It is filled with the result or the panic.
+    /// One slot for each task, the oldest first. It is filled with the result or the panic.
     results: VecDeque<Option<std::thread::Result<T>>>,
     /// The number of the oldest task.
     first: usize,
@@ -52,8 +53,8 @@ struct Queues<I, T> {
 }
 
 impl Workers {
-    /// Calls `drive` with a pipeline that runs `task` on each input. No thread starts before two tasks wait, and all have
-    /// ended when this returns.
+    /// Calls `drive` with a pipeline that runs `task` on each input. No thread starts before two tasks wait, and all
+    /// have ended when this returns.
     pub fn pipeline<I: Send, T: Send, R>(
         &self,
         task: impl Fn(I) -> T + Sync,
@@ -91,7 +92,8 @@ impl Workers {
     }
 }
 
-/// Unlike the end of a scope, this also waits for the thread's destructors. The library can be unloaded after the call.
+/// Unlike the end of a scope, this also waits for the thread's destructors. The library can be unloaded after the
+/// call.
 fn join(helper: std::thread::ScopedJoinHandle<'_, ()>) {
     helper.join().unwrap_or_else(|panic| resume_unwind(panic));
 }
@@ -198,7 +200,8 @@ impl<'t, I, T> Line<'t, I, T> {
         true
     }
 
-    /// Runs tasks until the pipeline is closed. With a `turn`, leaves as soon as it is wanted or unused.
+    /// Runs tasks until the pipeline is closed. With a `permit`, returns as soon as another operation waits for it, or
+    /// no task waits.
     fn help(&self, turn: Option<&dyn SpareTurn>) {
         let is_wanted = || turn.is_some_and(|turn| turn.is_wanted());
         let mut queues = self.queues.lock();

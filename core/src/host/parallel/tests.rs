@@ -1,3 +1,5 @@
+//! Tests of parallel jobs: the order of results and errors, and the permits of helpers.
+
 use std::sync::Barrier;
 use std::sync::atomic::AtomicBool;
 
@@ -6,7 +8,7 @@ use blockdb_test_support::wait;
 use super::*;
 use crate::host::simulated::LimitedThreads;
 
-/// Gives one spare turn. The clones of it share their flags.
+/// A supervisor that has one permit for a helper. Its clones share their flags.
 #[derive(Clone, Default)]
 struct OneTurn {
     is_taken: Arc<AtomicBool>,

@@ -1,8 +1,9 @@
 //! A condition variable that is safe in a program that forks.
 //!
-//! parking_lot keeps all waiting threads in one table of the process, with pointers to their thread-local memory. A forked
-//! child inherits this table without the threads, and the system reuses their memory. The child then crashes when one of its
-//! own threads waits. Idle workers wait all the time, so each condition variable here has its own queue.
+//! parking_lot keeps all waiting threads in one table of the process, with pointers to their thread-local memory. A
+//! forked child inherits this table without the threads, and the system reuses their memory. The child then crashes
+//! when one of its own threads waits. Idle workers wait all the time, so each condition variable here has its own
+//! queue.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,7 +19,8 @@ pub struct Condvar {
     /// The waiting threads, oldest first. It is locked after the mutex of the condition, and
     /// released before a thread is woken.
     queue: std::sync::Mutex<VecDeque<Arc<Sleeper>>>,
-    /// Lets a notification skip the lock of an empty queue. A thread sets it while it holds the mutex of the condition.
+    /// Lets a notification skip the lock of an empty queue. A thread sets it while it holds the mutex of the
+    /// condition.
     has_sleepers: AtomicBool,
 }
 

@@ -2,9 +2,9 @@
 //! Modules whose threads depend on each other must use only these.
 //!
 //! In ordinary builds this module re-exports the types of parking_lot, arc-swap and the standard
-//! library, and has its own [`Condvar`]. In a build with `cfg(explored)` (`cargo xtask test --only schedules`), `explored.rs`
-//! implements the same names with shuttle. Shuttle decides which thread runs. So tests try thousands
-//! of schedules of the whole engine, and a seed repeats each of them.
+//! library, and has its own [`Condvar`]. In a build with `cfg(explored)` (`cargo xtask test --only schedules`),
+//! `explored.rs` implements the same names with shuttle. Shuttle decides which thread runs. So tests try thousands of
+//! schedules of the whole engine, and a seed repeats each of them.
 
 #[cfg(not(all(test, explored)))]
 mod condvar;

@@ -31,8 +31,8 @@ pub(super) struct Exits {
 type Origins = HashMap<OwnerId, (OwnerId, Option<OwnerId>)>;
 
 /// Finds a shortest cycle that contains `start`. The result begins with `start`; each member waits
-/// for the next one, and the last for the first. `exits` returns the edges of an owner, or `None`
-/// if the owner does not wait.
+/// for the next one, and the last for the first. `edges_of` returns the edges of an owner, or `None` if the owner does
+/// not wait.
 pub(super) fn cycle_through(
     start: OwnerId,
     exits: impl Fn(OwnerId) -> Option<Exits>,

@@ -74,7 +74,7 @@ pub(super) enum Begun {
     Waits(Box<Wait>),
 }
 
-/// A wait that has begun. Pass it to [`Inner::finish`], or to [`Inner::abandon`].
+/// A wait that has begun. Pass it to [`LockManagerInner::finish_wait`], or to [`LockManagerInner::abandon`].
 #[derive(Debug)]
 pub(super) struct Wait {
     /// Its target.
@@ -144,12 +144,12 @@ impl LockManager {
         }
     }
 
-    /// Allows waits again after [`LockManager::end_waits`], because the database stays open.
+    /// Allows waits again after [`LockManager::abort_waits`], because the database stays open.
     pub fn allow_waits(&self) {
         self.0.waits.lock().is_closing = false;
     }
 
-    /// Whether [`LockManager::end_waits`] was called.
+    /// Whether [`LockManager::abort_waits`] was called.
     pub fn is_closing(&self) -> bool {
         self.0.waits.lock().is_closing
     }
@@ -257,7 +257,8 @@ impl Inner {
         }
     }
 
-    /// Blocks the thread until the wait has an outcome. Returns `None` at its deadline, or when its caller has left.
+    /// Blocks the thread until the wait has an outcome. Returns `None` at its deadline, or when its caller has
+    /// cancelled it.
     fn sleep(&self, wait: &Wait) -> Option<Outcome> {
         const CHECK_CALLER_US: u64 = 100_000;
         supervision::rest();

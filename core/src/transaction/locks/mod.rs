@@ -26,38 +26,38 @@
 //!   else meanwhile. In a measurement, 64 threads locked three of ten keys each in random order.
 //!   Queues by age had 0.9 deadlocks per transaction, queues by request time had 12 and took five
 //!   times as long.
-//! - **A victim keeps its age.** [`Owner::restart`] releases everything but keeps the owner's id.
+//! - **A victim keeps its age.** [`LockOwner::restart`] releases everything but keeps the owner's id.
 //! - **Deadlocks are found when a wait begins.** Only then can a cycle close, with one exception
-//!   (`cycle.rs`), so no timer is needed. Each cycle aborts one victim, the member that began last.
+//!   (`deadlock.rs`), so no timer is needed. Each cycle aborts one victim, the member that began last.
 //! - **The edges of the wait-for graph are computed, not stored.** While an owner waits for a lock,
 //!   the lock's holders and queue change only under the `waits` mutex. The search therefore sees a
 //!   consistent state and reports no false cycles. This mutex is not used until an owner has to
 //!   wait.
 //! - **A function cannot deadlock with its own transaction.** While a transaction's function runs
-//!   (`running.rs`), the transaction waits for every call that the function makes. The graph
+//!   (`enclosing.rs`), the transaction waits for every call that the function makes. The graph
 //!   contains these edges too. A call outside of the transaction that closes such a cycle is
 //!   rejected.
 //! - **Every wait ends** with a grant, as a victim, or at its deadline. Each waiter sleeps on its
 //!   own condition variable and checks its outcome before it sleeps.
-//! - **Locks and predicates end with their owner**, when [`Owner`] is dropped. Those of a prepared
+//! - **Locks and predicates end with their owner**, when [`LockOwner`] is dropped. Those of a prepared
 //!   transaction end with [`LockManager::release_detached`].
 //!
 //! Rules for callers. The wait-for graph contains only locks and predicates, so the lock manager
 //! cannot check these rules:
-//! - Never wait here while holding a gate (`shard::open_collection::OpenCollection::gate`). The order is: locks on keys,
-//!   then gates in ascending order of collection ids, then the check of predicates. A blocked owner
-//!   releases all gates before it waits, and acquires them again afterwards.
+//! - Never wait here while holding a gate (`shard::open_collection::OpenCollection::gate`). The order is: locks on
+//!   keys, then gates in ascending order of collection ids, then the check of predicates. A blocked owner releases all
+//!   gates before it waits, and acquires them again afterwards.
 //! - Register a predicate while holding the gate exclusively, and take the snapshot to read from
 //!   before releasing the gate. A writer holds the gate shared from its check until its commit is
 //!   visible. So each write is either in the snapshot or checked against the predicate. Then wait
 //!   for the transactions that are prepared in this snapshot (`Readers::after_prepared`), because they
 //!   may be committed already.
 //! - If a transaction over several shards releases its gates between the check of its writes and its
-//!   prepare, it registers the writes with [`Owner::hold_writes`] before. From the prepare on, scans
+//!   prepare, it registers the writes with [`LockOwner::register_prepared_writes`] before. From the prepare on, scans
 //!   find them in the published state. The owner is then detached, and released when the decision is
 //!   visible. Recovery adopts all prepared transactions before any other owner begins.
 //! - A read under a shared lock uses a snapshot taken after the lock was granted.
-//! - An operation that knows all its locks takes them with one [`Owner::lock_all`]. The locks are
+//! - An operation that knows all its locks takes them with one [`LockOwner::lock_all`]. The locks are
 //!   taken in ascending order, so such operations cannot deadlock with each other. This is also
 //!   cheaper than taking them one by one.
 //!

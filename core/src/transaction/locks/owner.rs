@@ -22,8 +22,8 @@ pub struct Owner {
     go_ahead: bool,
     /// The target of the last wait that failed.
     missed: Option<Wanted>,
-    /// The current wait. It outlasts a suspended call. The box keeps owners that never wait small, because each write moves
-    /// one several times.
+    /// The current wait. It outlasts a suspended call. The box keeps owners that never wait small, because each write
+    /// moves one several times.
     wait: Option<Box<Wait>>,
 }
 
@@ -40,7 +40,7 @@ pub enum Wanted {
 }
 
 /// The entries that must be removed before a write or a predicate can continue. Pass it to
-/// [`Owner::wait_for`].
+/// [`LockOwner::wait_for`].
 #[derive(Debug)]
 #[must_use = "wait for the blocking entries, or end the transaction"]
 pub struct Blocked {
@@ -102,7 +102,7 @@ impl Owner {
     }
 
     /// Takes many locks, always in ascending order. Owners that take all their locks with one such
-    /// call cannot deadlock with each other. Errors are those of [`Owner::lock`]. After an error,
+    /// call cannot deadlock with each other. Errors are those of [`LockOwner::lock`]. After an error,
     /// the locks taken so far stay held.
     pub fn lock_all(&mut self, mut locks: Vec<u64>, mode: Mode, deadline: Deadline) -> Result<()> {
         locks.sort_unstable();
@@ -138,7 +138,7 @@ impl Owner {
     }
 
     /// Continues the wait of this owner, if it has one. A call that was suspended (`host/suspension.rs`)
-    /// does this first when it runs again. Errors are those of [`Owner::lock`].
+    /// does this first when it runs again. Errors are those of [`LockOwner::lock`].
     pub fn resume(&mut self) -> Result<()> {
         let Some(wait) = &self.wait else { return Ok(()) };
         let lock = wait.lock;
@@ -163,8 +163,8 @@ impl Owner {
     /// collection's gate exclusively, and takes the snapshot to read from before it releases the
     /// gate.
     ///
-    /// If earlier or prepared writes have to precede the scan, this returns [`Blocked`]. The caller
-    /// then releases the gate, calls [`Owner::wait_for`], and tries again.
+    /// If earlier or prepared writes have to precede the scan, this returns [`PredicateConflict`]. The caller
+    /// then releases the gate, calls [`LockOwner::wait_for`], and tries again.
     pub fn add_predicate(
         &mut self,
         collection: CollectionId,
@@ -183,7 +183,7 @@ impl Owner {
         }
     }
 
-    /// Whether `collection` may have predicates. If not, [`Owner::check_writes`] always succeeds.
+    /// Whether `collection` may have predicates. If not, [`LockOwner::check_writes`] always succeeds.
     pub fn may_be_covered(&self, collection: CollectionId) -> bool {
         self.manager.predicates.any(collection)
     }
@@ -193,7 +193,7 @@ impl Owner {
     /// document leaves it, too.
     ///
     /// The caller holds the collection's gate shared until the writes are committed. If this
-    /// returns [`Blocked`], the caller releases all its gates, calls [`Owner::wait_for`], and
+    /// returns [`PredicateConflict`], the caller releases all its gates, calls [`LockOwner::wait_for`], and
     /// checks all its writes again.
     pub fn check_writes<'a>(
         &self,
@@ -213,7 +213,7 @@ impl Owner {
 
     /// Registers `writes` to `collection` that are about to be prepared. Until this owner is
     /// released, scans that cover them wait for the decision. The caller has
-    /// [checked](Owner::check_writes) the writes and still holds the collection's gate shared.
+    /// [checked](LockOwner::check_writes) the writes and still holds the collection's gate shared.
     pub fn hold_writes<'a>(
         &mut self,
         collection: CollectionId,
@@ -226,7 +226,7 @@ impl Owner {
 
     /// Waits until the blocking entries are removed. New ones may have been added in the meantime,
     /// so the caller has to check again. Must not be called while a gate is held. Errors are those
-    /// of [`Owner::lock`].
+    /// of [`LockOwner::lock`].
     pub fn wait_for(&mut self, blocked: Blocked, deadline: Deadline) -> Result<()> {
         if let Some((collection, intent)) = blocked.intent {
             let slot = self.manager.predicates.intend(self.id, collection, intent, false);
@@ -276,7 +276,7 @@ impl Owner {
         }
     }
 
-    /// Like [`Owner::detach`], but keeps only the exclusive locks. Shared locks and predicates are
+    /// Like [`LockOwner::detach`], but keeps only the exclusive locks. Shared locks and predicates are
     /// released. For a transaction that takes no more locks.
     pub fn detach_exclusive(mut self) -> OwnerId {
         let (exclusive, shared): (Vec<_>, Vec<_>) =

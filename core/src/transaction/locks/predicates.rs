@@ -187,7 +187,7 @@ impl Predicates {
 
     /// Registers a predicate, unless it covers earlier writes of other owners. In that case it
     /// returns those writes: the prepared ones if there are any, otherwise the waiting ones. With
-    /// `go_ahead`, waiting writes are ignored.
+    /// `skips_intents`, waiting writes are ignored.
     pub fn add(
         &self,
         owner: OwnerId,
@@ -263,8 +263,8 @@ impl Predicates {
             .collect()
     }
 
-    /// Registers the writes of `owner` that wait, or with `firm` those that are prepared. An
-    /// earlier intent of the owner in this collection is replaced.
+    /// Registers the writes of `owner` that wait, or with `is_prepared` those that are prepared. An earlier intent of
+    /// the owner in this collection is replaced.
     pub fn intend(
         &self,
         owner: OwnerId,
@@ -299,8 +299,8 @@ impl Predicates {
         found.map(|known| known.watched = true).is_some()
     }
 
-    /// Removes the entries of `owner` in `slots`. With `intents_alone`, only its intents are
-    /// removed. Returns the ids of the removed entries that were watched.
+    /// Removes the entries of `owner` in `slots`. With `only_intents`, only its intents are removed. Returns the ids
+    /// of the removed entries that were watched.
     pub fn remove(&self, owner: OwnerId, slots: &[SlotNumber], intents_alone: bool) -> Vec<u64> {
         let mut watched = Vec::new();
         for slot in slots {

@@ -8,7 +8,7 @@
 //! that they have evaluated can be logged. Each call takes its permit before it asks for its locks
 //! (`shard/replica/epoch.rs`), and this permit is not valid any more.
 //!
-//! A prepare logs locks ([`Owner::locks`](super::Owner::locks)) but no predicates, because a
+//! A prepare logs locks ([`LockOwner::locks`](super::LockOwner::locks)) but no predicates, because a
 //! predicate is a function and cannot be serialized. They are not needed after the prepare if the
 //! coordinator follows one rule: no participant logs its prepare before all participants hold all
 //! their locks and have checked all their writes. The position of the transaction in the serial
@@ -63,8 +63,8 @@ impl LockManager {
     }
 
     /// Registers the writes of an adopted transaction to `collection`, as
-    /// [`Owner::hold_writes`](super::Owner::hold_writes) does. Returns false if there is no
-    /// detached owner `id`.
+    /// [`LockOwner::register_prepared_writes`](super::LockOwner::register_prepared_writes) does. Returns false if
+    /// there is no detached owner `id`.
     pub fn adopt_writes<'a>(
         &self,
         id: OwnerId,

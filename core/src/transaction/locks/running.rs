@@ -3,7 +3,7 @@
 //! the transaction's locks: the transaction cannot end before the call returns.
 //!
 //! Each thread has a list of the transactions whose functions it runs. A worker thread that does the
-//! work of a call takes over the caller's list ([`Running::within`]). A server does the same for its
+//! work of a call takes over the caller's list ([`EnclosingTransactions::within`]). A server does the same for its
 //! clients, which send the ids of their transactions with each call. An asynchronous function runs
 //! on several threads, so its language binding keeps the list and passes it with each call.
 
@@ -35,7 +35,7 @@ impl Running {
         RUNNING.with(|running| running.borrow().clone())
     }
 
-    /// Runs `act` with this list as the list of the current thread.
+    /// Calls `run` with this list as the list of the current thread.
     pub fn within<T>(self, act: impl FnOnce() -> T) -> T {
         /// Restores the thread's own list, also after a panic.
         struct Restore(Running);

@@ -4,8 +4,8 @@
 //!
 //! Invariants:
 //! - A lock is in its map exactly as long as it has a holder.
-//! - `queued` is true while an owner waits for the lock. It changes only under the `waits` mutex.
-//! - While `queued` is true, the holders change only under the `waits` mutex. A thread that has
+//! - `has_waiters` is true while an owner waits for the lock. It changes only under the `waits` mutex.
+//! - While `has_waiters` is true, the holders change only under the `waits` mutex. A thread that has
 //!   this mutex therefore sees a consistent state of all contended locks.
 
 use std::collections::HashMap;
@@ -55,7 +55,7 @@ impl Holders {
         }
     }
 
-    /// Adds `owner`, which must be admitted, as a holder, or upgrades its lock.
+    /// Adds `owner`, which must be compatible with the holders, or upgrades its lock.
     pub fn add(&mut self, owner: OwnerId, mode: Mode) {
         match self {
             Holders::Free => *self = Holders::One(owner, mode),
@@ -203,8 +203,8 @@ impl Table {
         &self.stripes[stripe_of(lock)].0
     }
 
-    /// Takes the locks of a sorted list until one is busy. Calls `taken` for each lock that the
-    /// owner did not hold before. Returns the number of locks processed.
+    /// Takes the locks of a sorted list until one is busy. Calls `on_acquired` for each lock that the owner did not
+    /// hold before. Returns the number of locks processed.
     pub fn take_run(
         &self,
         owner: OwnerId,
@@ -299,7 +299,7 @@ impl Table {
         }
     }
 
-    /// Calls `look` with the holders of one lock.
+    /// Calls `inspect` with the holders of one lock.
     pub fn look<T>(&self, lock: u64, look: impl FnOnce(&Holders) -> T) -> T {
         let stripe = self.stripe(lock).lock();
         look(stripe.get(&lock).map_or(&Holders::Free, |entry| &entry.holders))

@@ -88,7 +88,7 @@ impl SharedWaits {
     }
 }
 
-/// Fields are dropped in this order.
+/// The guard of the `waits` mutex. Its fields are dropped in this order, so calls are woken after the unlock.
 pub(super) struct LockedWaits<'a> {
     waits: MutexGuard<'a, Waits>,
     woken: Woken,
@@ -124,7 +124,7 @@ impl Drop for Woken {
 }
 
 /// All waits, queues and watchers.
-/// The mutex `SharedWaits` guards them.
+/// The mutex `WaitsMutex` guards them.
 #[derive(Debug, Default)]
 pub(super) struct Waits {
     /// The one wait of each blocked owner.
@@ -149,7 +149,7 @@ impl Waits {
         self.waiting.keys().copied().collect()
     }
 
-    /// Records that the functions of the transactions `running` are suspended while `caller` waits.
+    /// Records that the functions of the `enclosing` transactions are suspended while `caller` waits.
     pub fn suspend(&mut self, running: &[OwnerId], caller: OwnerId) {
         for owner in running {
             self.suspended.entry(*owner).or_default().push(caller);
@@ -190,7 +190,7 @@ impl Waits {
         self.begin(request.owner, On::Lock { lock, mode: request.mode })
     }
 
-    /// Waits until all entries in `left` are removed.
+    /// Begins to wait until all entries in `remaining` are removed.
     pub fn watch(&mut self, owner: OwnerId, left: Vec<EntryRef>, wish: Wish) -> Arc<Waiter> {
         for entry in &left {
             self.watchers.entry(entry.id).or_default().push(owner);

@@ -62,6 +62,7 @@ pub enum TransactionState {
 
 /// One transaction on a shard.
 pub struct Session {
+    /// A UUIDv7, which is stored in the records of the transaction.
     pub(super) id: [u8; 16],
     pub(super) shard: Arc<Shard>,
     /// The write permit from the beginning of the transaction.
@@ -71,30 +72,41 @@ pub struct Session {
     pub(super) locks: LockManager,
     /// The id under which the locks are held.
     owner: OwnerId,
+    /// How long one call waits for a lock. Any thread can change it, without the mutex.
     lock_timeout_ms: AtomicU64,
+    /// The wall time of the beginning, since the epoch.
     begun_us: i64,
+    /// When the transaction expires, which is `timeout_ms` after its beginning.
     deadline: Deadline,
     timeout_ms: u64,
+    /// Its entry in the shard's list of open transactions.
     key: SessionKey,
     /// The snapshot of a read-only transaction.
     snapshot: Option<Arc<ShardState>>,
+    /// Locked for the whole of each call, so that the calls of a transaction run one at a time.
     pub(super) inner: Mutex<Inner>,
     /// Notified when a suspended call continues.
     resumed: Condvar,
 }
 
+/// The state of a transaction that its calls change, guarded by `TransactionSession::inner`.
 pub(super) struct Inner {
     pub state: TransactionState,
     /// The error that ended the transaction, if the caller did not end it.
     failure: Option<Error>,
+    /// Holds the locks and the predicates.
     pub owner: Owner,
+    /// The uncommitted writes.
     pub parts: Parts,
     /// The journals whose positions the transaction revises in other groups.
     pub journals: Vec<String>,
+    /// The ranges and filters that it has registered as predicates.
     readings: Vec<(CollectionId, Arc<Scanned>)>,
     /// The collections that it has read, if they can move to another group.
     movable: Vec<View>,
+    /// The number of uncommitted records.
     records: u64,
+    /// Their estimated size in a log entry.
     bytes: usize,
     /// The call that waits without a thread (`host/suspension.rs`), with the remarks for the error of its wait.
     suspended: Option<(Weak<Resumable>, Vec<String>)>,
@@ -123,7 +135,7 @@ impl Session {
         Session::begin_as(None, shard, locks, options, actor, owner)
     }
 
-    /// [`Session::begin`] with the id `id`, which the parts of a transaction over several groups share.
+    /// [`TransactionSession::begin`] with the id `id`, which the parts of a transaction over several groups share.
     pub fn begin_as(
         id: Option<[u8; 16]>,
         shard: &Arc<Shard>,
@@ -212,7 +224,7 @@ impl Session {
     }
 
     /// Records that the current thread has started to run the function of this transaction. Until
-    /// [`Session::leave`], calls on this thread that do not use the transaction are rejected if
+    /// [`TransactionSession::leave`], calls on this thread that do not use the transaction are rejected if
     /// they would wait for its locks.
     pub fn enter(&self) {
         self.locks.enter(self.owner);
@@ -248,7 +260,7 @@ impl Session {
     /// Locks the transaction for one call. While another call is suspended, this waits for its end.
     pub(super) fn begin_call(&self) -> Result<MutexGuard<'_, Inner>> {
         let mut inner = self.inner.try_lock().unwrap_or_else(|| {
-            // Another call of the transaction is running, and may wait for its turn.
+            // Another call of the transaction is running, and may need the processor permit of this thread.
             supervision::rest();
             self.inner.lock()
         });
@@ -331,8 +343,8 @@ impl Session {
         }
     }
 
-    /// Fails with `conflict` if another node may have written since the transaction began, because that node did not know
-    /// its locks.
+    /// Fails with `conflict` if another node may have written since the transaction began, because that node did not
+    /// know its locks.
     pub(super) fn check_permit(&self) -> Result<()> {
         let is_valid = || self.shard.permit().is_ok_and(|permit| permit == self.permit);
         match self.snapshot.is_some() || is_valid() {
@@ -352,8 +364,8 @@ impl Session {
         }
     }
 
-    /// Fails with `conflict` if a collection that the transaction has read has left the group. Its new group does not know the
-    /// locks of the transaction.
+    /// Fails with `conflict` if a collection that the transaction has read has left the group. Its new group does not
+    /// know the locks of the transaction.
     pub(super) fn check_places(&self, inner: &Inner, state: &ShardState) -> Result<()> {
         let has_left = |view: &&View| {
             let now = state.collections.get(&view.collection.id);

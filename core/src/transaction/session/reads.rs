@@ -27,8 +27,8 @@ use crate::transaction::session::{Inner, Session, view_in};
 use crate::transaction::staged::{Part, Staged};
 
 impl Session {
-    /// Returns the newest revision of `key`, including the transaction's own writes. If the transaction will also write
-    /// the key, `mode` should be exclusive. Two transactions with shared locks would wait for each other.
+    /// Returns the newest revision of `key`, including the transaction's own writes. If the transaction will also
+    /// write the key, `mode` should be exclusive. Two transactions with shared locks would wait for each other.
     pub fn get(&self, view: &View, key: &str, mode: Mode) -> Result<Option<StoredLeaf>> {
         if self.snapshot.is_some() && mode == Mode::Exclusive {
             let detail =
@@ -154,8 +154,7 @@ impl Session {
         StoredLeaf { actor: self.actor.as_deref().map(str::to_owned), ..leaf }
     }
 
-    /// Returns the transaction's own newest records that `wanted` accepts, and all keys it has
-    /// written.
+    /// Returns the transaction's own newest records that `filter` accepts, and all keys it has written.
     fn own_leaves(
         &self,
         inner: &Inner,
@@ -169,7 +168,7 @@ impl Session {
         (own, part.all_newest().map(key).collect())
     }
 
-    /// Like [`Session::own_leaves`], for the records that match a query.
+    /// Like [`TransactionSession::uncommitted_leaves`], for the records that match a query.
     fn matching(
         &self,
         inner: &Inner,

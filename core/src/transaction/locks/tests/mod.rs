@@ -53,7 +53,7 @@ fn with_stopped_clock() -> (LockManager, SimClock) {
     (LockManager::new(Arc::new(clock.clone()), Background::Threads), clock)
 }
 
-/// Fails if a wait may have lasted until [`SOME_DAY`]. That would hide a lost wakeup.
+/// Fails if a wait may have lasted until [`FAR_DEADLINE`]. That would hide a lost wakeup.
 fn assert_before_some_day(manager: &LockManager) {
     assert!(manager.deadline_in_ms(0) < SOME_DAY, "a wait lasted until `SOME_DAY`");
 }

@@ -39,7 +39,7 @@ struct Plain {
     courteous: BTreeMap<OwnerId, BTreeSet<OwnerId>>,
 }
 
-/// Removes `gone` from all sets. Returns the owners whose sets became empty.
+/// Removes `blocker` from all sets. Returns the owners whose sets became empty.
 fn strike(waits: &mut BTreeMap<OwnerId, BTreeSet<OwnerId>>, gone: OwnerId) -> Vec<OwnerId> {
     let mut free = Vec::new();
     waits.retain(|waiter, left| {
