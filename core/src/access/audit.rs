@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use serde::Serialize;
 
-use super::repeats::Repeats;
+use super::repeats::{Due, Repeats};
 use crate::collection::CollectionOptions;
 use crate::database::Database;
 use crate::document::{Document, Value};
@@ -271,7 +271,7 @@ impl AuditLog {
             self.is_any_full.store(repeats.is_any_full(now_us), Ordering::Relaxed);
             due
         };
-        for (user, mut event, repeated) in due {
+        for Due { user, mut event, repeated } in due {
             event.insert("repeated", Value::Int(repeated as i64));
             self.pass_on(Document::from_value(&event)?, user.as_deref())?;
         }

@@ -49,8 +49,15 @@ impl Recent {
 #[derive(Debug, Default)]
 pub(super) struct Repeats(HashMap<Option<String>, Recent>);
 
-/// An event that ends a series of equal ones: its user, its stored form, and the number of repetitions.
-pub(super) type Due = (Option<String>, Object, u64);
+/// An event that ends a series of equal ones.
+pub(super) struct Due {
+    /// The user who has caused the events. `None` for callers without a valid token.
+    pub user: Option<String>,
+    /// The stored form of the event.
+    pub event: Object,
+    /// The number of events that were counted instead of recorded.
+    pub repeated: u64,
+}
 
 /// Everything that distinguishes events of one user, except for their details.
 fn kind(event: &Event<'_>) -> String {
@@ -116,11 +123,19 @@ impl Repeats {
                 let event = Event::new(user.as_deref(), "any", Outcome::Refused);
                 let event = Event { detail: Some(detail), ..event }.to_document()?;
                 let unseen = std::mem::take(&mut recent.unseen);
-                due.push((user.clone(), event.try_to_object()?, unseen));
+                due.push(Due {
+                    user: user.clone(),
+                    event: event.try_to_object()?,
+                    repeated: unseen,
+                });
             }
             let ended = recent.kinds.extract_if(|_, recorded| ends || !recorded.is_recent(now_us));
             let repeated = ended.filter(|(_, recorded)| recorded.repeated > 0);
-            due.extend(repeated.map(|(_, it)| (user.clone(), it.event, it.repeated)));
+            due.extend(repeated.map(|(_, it)| Due {
+                user: user.clone(),
+                event: it.event,
+                repeated: it.repeated,
+            }));
         }
         self.0.retain(|_, recent| !recent.kinds.is_empty());
         Ok(due)

@@ -67,13 +67,16 @@ thread_local! {
 
 /// Calls `run` with `supervisor` as the supervisor of this thread.
 pub fn under<T>(supervisor: Rc<dyn Supervisor>, act: impl FnOnce() -> T) -> T {
-    let _restored = Restored(SUPERVISOR.replace(Some(supervisor)), IS_DETACHED.replace(false));
+    let _restored = Restored {
+        supervisor: SUPERVISOR.replace(Some(supervisor)),
+        is_detached: IS_DETACHED.replace(false),
+    };
     act()
 }
 
 /// Calls `run`, which has to take effect also if the caller disconnects.
 pub(crate) fn detached<T>(act: impl FnOnce() -> T) -> T {
-    let _restored = Restored(supervisor(), IS_DETACHED.replace(true));
+    let _restored = Restored { supervisor: supervisor(), is_detached: IS_DETACHED.replace(true) };
     act()
 }
 
@@ -154,12 +157,15 @@ impl LargeMemory {
 }
 
 /// Sets the earlier state again, also after a panic.
-struct Restored(Option<Rc<dyn Supervisor>>, bool);
+struct Restored {
+    supervisor: Option<Rc<dyn Supervisor>>,
+    is_detached: bool,
+}
 
 impl Drop for Restored {
     fn drop(&mut self) {
-        SUPERVISOR.set(self.0.take());
-        IS_DETACHED.set(self.1);
+        SUPERVISOR.set(self.supervisor.take());
+        IS_DETACHED.set(self.is_detached);
     }
 }
 

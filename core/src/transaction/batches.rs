@@ -106,6 +106,11 @@ impl CheckedBatches<'_> {
         // Keep the locks until the batches are applied.
         let committed = shard.commit(Work::Write(proposal))?;
         drop(admitted);
+        assert_eq!(
+            committed.first_seqs.len(),
+            counts.len(),
+            "batches that are proposed together are all committed"
+        );
         let written = counts.into_iter().zip(committed.first_seqs);
         let result = |(count, first_seq)| BatchResult { first_seq, count, rejected: Vec::new() };
         let mut results: Vec<BatchResult> = written.map(result).collect();

@@ -131,6 +131,11 @@ impl Session {
         let proposal = self.encode(inner).named(request);
         let committed = self.shard.commit(Work::Write(proposal)).map_err(moved)?;
         drop(gates);
+        assert_eq!(
+            committed.first_seqs.len(),
+            collections.len(),
+            "one log entry has the records of all collections of a transaction"
+        );
         Ok(Commit::of(inner, committed))
     }
 

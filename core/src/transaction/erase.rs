@@ -122,12 +122,12 @@ pub fn erase(
     if matches!(chosen, Chosen::Revisions(_)) {
         suspension::check_wanted()?;
     }
-    let (found, retained) = found?;
-    if found.records == 0 {
+    let Erasable { erasure, retained } = found?;
+    if erasure.records == 0 {
         return Ok(LoggedErasure { retained, ..LoggedErasure::default() });
     }
     // Commit the erasure as one leaf. The locks are held until it is applied.
-    let erasure = Erasure { reason: reason.to_owned(), ..found };
+    let erasure = Erasure { reason: reason.to_owned(), ..erasure };
     collection.check_end()?;
     let mut batch = BatchBuilder::new(permit, None).by(caller.actor);
     batch.part(collection.id);
@@ -136,6 +136,7 @@ pub fn erase(
     drop((gate, owner));
     let seq = committed.first_seqs.first().copied();
     let records = erasure.records;
+    assert!(seq.is_some(), "a committed erasure has a leaf in the log of its collection");
     Ok(LoggedErasure { seq, records, retained })
 }
 
@@ -147,7 +148,7 @@ pub fn plan_erasure(
     chosen: Chosen<'_>,
 ) -> Result<Positions> {
     let retention = Retention::now(view, shard)?;
-    Ok(find(view, keys, chosen, &retention)?.0.positions)
+    Ok(find(view, keys, chosen, &retention)?.erasure.positions)
 }
 
 /// Locks the keys, waits until no other transaction depends on their documents, and takes the collection lock.
@@ -202,13 +203,21 @@ fn documents<'k>(
     Ok(found)
 }
 
-/// Finds the records to erase. Also returns how many others a rule protects.
+/// The records that an erasure would remove.
+struct Erasable {
+    /// The content of the erasure's leaf, still without a reason.
+    erasure: Erasure,
+    /// The number of further matching records that a rule protects.
+    retained: u64,
+}
+
+/// Finds the records to erase.
 fn find(
     view: &View,
     keys: &[&str],
     chosen: Chosen<'_>,
     retention: &Retention<'_>,
-) -> Result<(Erasure, u64)> {
+) -> Result<Erasable> {
     let collection = &view.collection;
     let name = &view.descriptor.name;
     if view.descriptor.is_journal() {
@@ -275,7 +284,8 @@ fn find(
     erased.sort_unstable();
     let records = erased.len() as u64;
     let positions = erased.into_iter().collect::<Positions>();
-    Ok((Erasure { positions, records, keys: newest_erased, reason: String::new() }, retained))
+    let erasure = Erasure { positions, records, keys: newest_erased, reason: String::new() };
+    Ok(Erasable { erasure, retained })
 }
 
 /// The positions of the selected revisions of `key`. `entries` has all of them, the newest first.

@@ -92,6 +92,14 @@ impl Claims {
     }
 }
 
+/// The master key of an encrypted database folder.
+pub(super) struct MasterKeyStatus {
+    /// The id of the current key.
+    pub id: String,
+    /// Whether the folder has had another master key, which archived objects may still use.
+    pub has_former: bool,
+}
+
 impl Archive {
     /// The content of the file. A damaged one counts as empty. This is safe, because the markers then require a
     /// take-over.
@@ -136,21 +144,26 @@ impl Archive {
     }
 
     /// The id of the master key of the folder, if it is encrypted, and whether it has had another one.
-    pub(super) fn master(&self) -> Result<Option<(String, bool)>> {
+    pub(super) fn master(&self) -> Result<Option<MasterKeyStatus>> {
         let keys = self.vfs.encryption().map(|it| it.keys(&self.dir)).transpose()?.flatten();
-        Ok(keys.map(|keys| (keys.master.clone(), keys.has_former_masters())))
+        Ok(keys.map(|keys| MasterKeyStatus {
+            id: keys.master.clone(),
+            has_former: keys.has_former_masters(),
+        }))
     }
 
     /// Requests that all objects are encrypted with the master key of the folder. The request survives restarts.
     pub(crate) fn request_encryption(&self) -> Result<()> {
-        let master = self.master()?.map(|(id, _)| id);
+        let master = self.master()?.map(|master| master.id);
         self.change_claims(|claims| claims.wanted_master = master).map(drop)
     }
 
     /// The id of the master key of the folder, if objects of `collection` may lack it, and whether their encryption
     /// was requested.
     pub(crate) fn awaited_master(&self, collection: &str) -> Result<Option<(String, bool)>> {
-        let Some((master, has_former)) = self.master()? else { return Ok(None) };
+        let Some(MasterKeyStatus { id: master, has_former }) = self.master()? else {
+            return Ok(None);
+        };
         let Claims { wanted_master, masters, .. } = self.claims()?;
         let is_wanted = wanted_master.as_ref() == Some(&master);
         let may_lack = (has_former || is_wanted) && masters.get(collection) != Some(&master);

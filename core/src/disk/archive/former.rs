@@ -26,7 +26,7 @@ impl Archive {
             return Ok(false);
         }
         let _turn = self.ownership.renewed_us.lock();
-        let own = self.fingerprint()?.0;
+        let own = self.fingerprint()?.hash;
         let is_former = |it: &Claim| it.address != place.address();
         for _ in 0..ATTEMPTS_MAX {
             let marker = Marker::read(&place, &folder)?.filter(|it| it.owners.contains_key(&own));

@@ -12,7 +12,12 @@ use crate::error::{Code, Error, Result};
 
 /// All object stores. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct MemoryStores(Arc<Mutex<Held>>, Arc<Condvar>);
+pub struct MemoryStores {
+    /// The objects and the faults of all stores.
+    state: Arc<Mutex<Held>>,
+    /// Notified when requests begin or cease to hang.
+    hang_changed: Arc<Condvar>,
+}
 
 /// The state of all object stores.
 #[derive(Debug, Default)]
@@ -42,27 +47,29 @@ pub struct Held {
 }
 
 #[derive(Debug)]
-struct MemoryStore(MemoryStores, String);
+struct MemoryStore {
+    stores: MemoryStores,
+    /// The endpoint and the address, with which the addresses of its objects begin.
+    root: String,
+}
 
 impl MemoryStores {
     /// The state, to look at it or to change it.
     pub fn held(&self) -> MutexGuard<'_, Held> {
-        self.0.lock()
+        self.state.lock()
     }
 
     /// Lets all requests hang, or lets them continue.
     pub fn hang(&self, hangs: bool) {
         self.held().hangs = hangs;
-        self.1.notify_all();
+        self.hang_changed.notify_all();
     }
 }
 
 impl Stores for MemoryStores {
     fn open(&self, address: &str, settings: &ArchiveSettings) -> Result<Arc<dyn ObjectStore>> {
-        Ok(Arc::new(MemoryStore(
-            self.clone(),
-            settings.endpoint.clone() + address.trim_end_matches('/'),
-        )))
+        let root = settings.endpoint.clone() + address.trim_end_matches('/');
+        Ok(Arc::new(MemoryStore { stores: self.clone(), root }))
     }
 }
 
@@ -71,20 +78,22 @@ impl MemoryStore {
     fn below(&self, all: &BTreeMap<String, Bytes>, address: &str) -> Vec<(String, u64)> {
         let prefix = format!("{}/", address.trim_end_matches('/'));
         let below = all.iter().filter(|(known, _)| known.starts_with(&prefix));
-        below.map(|(known, it)| (known[self.1.len() + 1..].to_owned(), it.len() as u64)).collect()
+        below
+            .map(|(known, it)| (known[self.root.len() + 1..].to_owned(), it.len() as u64))
+            .collect()
     }
 
     fn request<T>(&self, name: &str, act: impl FnOnce(&mut Held, String) -> T) -> Result<T> {
         let away = || Error::new(Code::Unavailable, "no connection");
-        let mut held = self.0.held();
+        let mut held = self.stores.held();
         held.hanging += 1;
-        self.0.1.wait_while(&mut held, |held| held.hangs);
+        self.stores.hang_changed.wait_while(&mut held, |held| held.hangs);
         held.hanging -= 1;
         held.requests += 1;
         if held.away_from.is_some_and(|from| held.requests > from) {
             return Err(away());
         }
-        let answer = act(&mut held, format!("{}/{name}", self.1));
+        let answer = act(&mut held, format!("{}/{name}", self.root));
         if held.away_from == Some(held.requests) { Err(away()) } else { Ok(answer) }
     }
 }

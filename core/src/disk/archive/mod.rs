@@ -199,7 +199,7 @@ impl Archive {
             self.own_place().map(|it| (it, self.own_folder())).into_iter().collect();
         let claims = self.claims()?.claims;
         let own =
-            (!claims.is_empty()).then(|| self.fingerprint()).transpose()?.unwrap_or_default().0;
+            (!claims.is_empty()).then(|| self.fingerprint()).transpose()?.unwrap_or_default().hash;
         // A copy of the folder has the claims of its original, which must not concern it.
         for claim in claims.into_iter().filter(|claim| claim.term > 0 && claim.fingerprint == own) {
             if !all

@@ -53,6 +53,15 @@ impl Identity {
     }
 }
 
+/// Distinguishes the local folder of a database from its copies.
+#[derive(Debug, Default)]
+pub(super) struct FolderFingerprint {
+    /// A hash of the machine, the inode and the path of the folder.
+    pub hash: String,
+    /// When the folder was created, in microseconds since the epoch. `None` if the system does not report it.
+    pub created_us: Option<i64>,
+}
+
 /// The other nodes of a cluster.
 pub trait Peers: Debug + Send + Sync {
     /// Requests [`Archive::report`] from each of them. `None` for a node that does not respond.
@@ -171,7 +180,7 @@ impl Archive {
     /// Returns `precondition_failed` unless all nodes have the master key of this one. Others could not read its
     /// objects.
     pub(crate) fn check_masters(&self) -> Result<()> {
-        let own = self.master()?.map(|(id, _)| id);
+        let own = self.master()?.map(|master| master.id);
         let mut reports = self.peer_reports()?.into_iter();
         match reports.find(|(_, report)| report.as_ref().is_none_or(|it| it.master != own)) {
             None => Ok(()),
@@ -187,8 +196,8 @@ impl Archive {
 
     /// Builds the report for the other nodes. This sends no request.
     pub fn report(&self) -> Result<NodeReport> {
-        let fingerprint = self.fingerprint()?.0;
-        let master = self.master()?.map(|(id, _)| id);
+        let fingerprint = self.fingerprint()?.hash;
+        let master = self.master()?.map(|master| master.id);
         let mut seen = self.ownership.seen.lock().clone();
         // Only an erasure reads the marker of a former object store.
         for claim in
@@ -224,7 +233,7 @@ impl Archive {
             let markers = place.list(&format!("{folder}/{OWNER_FOLDER}"))?;
             markers.iter().try_for_each(|(name, _)| place.delete(name))?;
         }
-        let own = self.fingerprint()?.0;
+        let own = self.fingerprint()?.hash;
         let forget = |claims: &mut Claims| {
             // An inherited claim stays, because it shows that this folder is a copy.
             let old = claims.find(place.address(), folder).filter(|it| it.fingerprint == own);
@@ -242,13 +251,14 @@ impl Archive {
         let mut renewed_us = self.ownership.renewed_us.lock();
         let key = key(place, folder);
         let mut written = None;
-        let (fingerprint, born_us) = self.fingerprint()?;
+        let FolderFingerprint { hash: fingerprint, created_us: born_us } = self.fingerprint()?;
         self.prepare(place)?;
         for _ in 0..ATTEMPTS_MAX {
             // Read the newest marker, and decide who owns the objects.
             let marker = Marker::read(place, folder).inspect_err(|_| self.note_seen(&key, None))?;
-            let own = (fingerprint.as_str(), born_us, renewed_us.contains_key(&key));
-            let found = self.judge(place, folder, marker.as_ref(), own)?;
+            let has_owned = renewed_us.contains_key(&key);
+            let found =
+                self.judge(place, folder, marker.as_ref(), &fingerprint, born_us, has_owned)?;
             self.note_seen(&key, marker.as_ref().map(|it| (it, found == Standing::Owner)));
 
             // An owner is done if it reads back the token that it has just written, or if its token is recent.
@@ -308,7 +318,9 @@ impl Archive {
         place: &Place,
         folder: &str,
         marker: Option<&Marker>,
-        (fingerprint, born_us, has_owned): (&str, Option<i64>, bool),
+        fingerprint: &str,
+        born_us: Option<i64>,
+        has_owned: bool,
     ) -> Result<Standing> {
         let identity = self.identity();
         let claims = self.claims()?;
@@ -367,7 +379,7 @@ impl Archive {
             self.stores.as_ref().map(|it| it.service(place.endpoint())).unwrap_or_default();
         let region = place.region().to_owned();
         let address = place.address().to_owned();
-        let fingerprint = self.fingerprint()?.0;
+        let fingerprint = self.fingerprint()?.hash;
         let folder = folder.to_owned();
         let tokens = tokens.to_vec();
         let stored = self.change_claims(|claims| {
@@ -436,7 +448,10 @@ impl Archive {
     }
 
     fn test(&self, place: &Place, folder: &str) -> Result<()> {
-        place.test(&format!("{folder}/{OWNER_FOLDER}"), &format!("probe-{}", self.fingerprint()?.0))
+        place.test(
+            &format!("{folder}/{OWNER_FOLDER}"),
+            &format!("probe-{}", self.fingerprint()?.hash),
+        )
     }
 
     fn peer_reports(&self) -> Result<Vec<(u64, Option<NodeReport>)>> {
@@ -445,14 +460,15 @@ impl Archive {
     }
 
     /// Returns a hash that distinguishes the folder of the database from its copies, and the folder's creation time.
-    pub(super) fn fingerprint(&self) -> Result<(String, Option<i64>)> {
+    pub(super) fn fingerprint(&self) -> Result<FolderFingerprint> {
         let path = self.vfs.resolve(&self.dir).during("resolve", &self.dir)?;
         let birth = self.vfs.birth(&path).during("inspect", &path)?;
         let digest = Sha256::digest(format!("{} {}", birth.id, path.display()));
         // The files may have been copied into a folder that is older than the database.
         let inner = path.join("collections");
         let inner = crate::disk::found::found(self.vfs.birth(&inner)).during("inspect", &inner)?;
-        Ok((hex(&digest[..8]), birth.time_us.max(inner.and_then(|it| it.time_us))))
+        let created_us = birth.time_us.max(inner.and_then(|it| it.time_us));
+        Ok(FolderFingerprint { hash: hex(&digest[..8]), created_us })
     }
 
     fn new_token(&self) -> String {

@@ -46,6 +46,15 @@ impl Traffic {
     }
 }
 
+/// A time in which an object store does not respond.
+#[derive(Debug)]
+struct Outage {
+    /// The error of the last request.
+    cause: String,
+    /// Requests fail at once until this time, in monotonic microseconds.
+    retry_at_us: u64,
+}
+
 /// A bucket or a folder with objects.
 #[derive(Debug)]
 pub struct Place {
@@ -60,8 +69,8 @@ pub struct Place {
     /// Set after `prepare` has succeeded. Until then, several threads may prepare the store at the
     /// same time.
     is_prepared: AtomicBool,
-    /// The cause of an outage, and the time of the next attempt in monotonic microseconds.
-    outage: Mutex<Option<(String, u64)>>,
+    /// The current outage. The mutex is not held during a request.
+    outage: Mutex<Option<Outage>>,
     /// The last object whose read has failed. All other requests may succeed, for example if this object is in cold
     /// storage.
     refused: Mutex<Option<String>>,
@@ -174,20 +183,22 @@ impl Place {
         quick::check()?;
         offline::check()?;
         let store = self.store.as_ref().map_err(|error| self.failure(&self.cause(error)))?;
-        if let Some((cause, next_us)) = &mut *self.outage.lock() {
+        if let Some(Outage { cause, retry_at_us }) = &mut *self.outage.lock() {
             let now_us = self.clock.monotonic_us();
-            if now_us < *next_us {
+            if now_us < *retry_at_us {
                 return Err(self.failure(cause));
             }
-            *next_us = now_us + ATTEMPT_US;
+            *retry_at_us = now_us + ATTEMPT_US;
         }
         supervision::rest();
         let answer = request(&**store);
         // Only `unavailable` is an outage, because an object store that refuses one kind of request may serve the
         // others.
         let outage = answer.as_ref().err().filter(|error| error.code() == Code::Unavailable);
-        *self.outage.lock() =
-            outage.map(|error| (self.cause(error), self.clock.monotonic_us() + PAUSE_US));
+        *self.outage.lock() = outage.map(|error| Outage {
+            cause: self.cause(error),
+            retry_at_us: self.clock.monotonic_us() + PAUSE_US,
+        });
         answer.map_err(|error| self.failure(&self.cause(&error)))
     }
 

@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::claims::{Claim, Claims};
+use super::owner::FolderFingerprint;
 use super::{Archive, Place};
 use crate::error::{Code, Error, Result, Storage};
 
@@ -23,7 +24,7 @@ pub(crate) struct Inherited {
 impl Archive {
     /// The claims of other folders.
     pub(crate) fn inherited(&self) -> Result<Vec<Inherited>> {
-        let own = self.fingerprint()?.0;
+        let own = self.fingerprint()?.hash;
         let claims =
             self.claims()?.claims.into_iter().filter(|it| it.term > 0 && it.fingerprint != own);
         let inherited = |Claim { address, folder, fingerprint, .. }| Inherited {
@@ -36,7 +37,7 @@ impl Archive {
 
     /// Makes the claim of `folder` and the backups of its predecessor those of this folder.
     pub(crate) fn succeed(&self, place: &Place, folder: &str) -> Result<()> {
-        let own = self.fingerprint()?.0;
+        let own = self.fingerprint()?.hash;
         let succeed = |all: &mut Claims| {
             let Some(predecessor) =
                 all.find(place.address(), folder).map(|it| it.fingerprint.clone())
@@ -76,7 +77,7 @@ impl Archive {
         {
             return Ok(());
         }
-        let (own, born_us) = self.fingerprint()?;
+        let FolderFingerprint { hash: own, created_us: born_us } = self.fingerprint()?;
         // Earlier versions wrote no claims, so a copy of such a folder is recognised only by its age.
         let is_copy = match claims.is_empty() {
             true => self.identity().is_before(born_us),
