@@ -22,11 +22,7 @@ impl Order {
     pub fn place(&self, leaf: &StoredLeaf) -> Result<Vec<u8>> {
         match self {
             Order::Key { reverse: false } => Ok(key_of(leaf).to_vec()),
-            // Inverts the bytes for descending order. Keys are UTF-8, so no byte is 255, and the
-            // terminator sorts a key after its extensions.
-            Order::Key { reverse: true } => {
-                Ok(key_of(leaf).iter().map(|byte| !byte).chain([u8::MAX]).collect())
-            }
+            Order::Key { reverse: true } => Ok(descending_key(key_of(leaf))),
             Order::Sort(sort) => {
                 let Slot::Live { body, .. } = &leaf.slot else {
                     return Err(Error::invalid(
@@ -38,6 +34,12 @@ impl Order {
             }
         }
     }
+}
+
+/// Encodes a key so that ascending bytes give descending keys. Keys are UTF-8, so no byte is 255. That leaves 255 for
+/// a terminator, which sorts a key after its extensions.
+fn descending_key(key: &[u8]) -> Vec<u8> {
+    key.iter().map(|byte| 254u8.saturating_sub(*byte)).chain([u8::MAX]).collect()
 }
 
 fn key_of(leaf: &StoredLeaf) -> &[u8] {
@@ -122,5 +124,16 @@ impl Iterator for Merged {
             self.left = 0;
         }
         step.transpose()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::descending_key;
+
+    #[test]
+    fn descending_keys_reverse_the_order_of_keys_with_nul_bytes_too() {
+        let descending = ["\u{10ffff}", "b", "ab", "a\0\0", "a\0", "a", "\0"];
+        assert!(descending.is_sorted_by_key(|key| descending_key(key.as_bytes())));
     }
 }
