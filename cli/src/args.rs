@@ -174,7 +174,7 @@ fn without_empty_variables(command: clap::Command) -> clap::Command {
     command.mut_subcommands(without_empty_variables)
 }
 
-/// The paths in a list that was cut at every comma. A comma after a backslash is a part of a name.
+/// Rejoins the field paths of a list that was split at every comma. A comma after a backslash is a part of a name.
 pub fn field_list(pieces: &[String]) -> Vec<String> {
     let is_open = |path: &str| (path.len() - path.trim_end_matches('\\').len()) % 2 == 1;
     let mut paths: Vec<String> = Vec::new();
@@ -198,7 +198,7 @@ where
     move |text| parse(text).map_err(|error| error.detail().to_owned())
 }
 
-/// A path, a name or a key as one word of a shell command.
+/// Quotes a path, a name or a key as one word of a shell command.
 pub fn quoted(text: &str) -> String {
     let is_plain =
         |c: char| c.is_alphanumeric() || std::path::is_separator(c) || ".,:_-@%+=[]".contains(c);

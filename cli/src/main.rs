@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   arguments ──args──▶ Cli ──commands──▶ the engine's API ──▶ Output (stdout: only data)
-//!                                                └─ Failure ──▶ exit (stderr, and the exit status)
+//!                                                └─ CommandFailure ──▶ exit (stderr, and the exit status)
 //! ```
 //!
 //! The command contains no database logic: programs can do everything it does with the crate `blockdb`.
@@ -42,7 +42,8 @@ fn main() -> ExitCode {
     if let Err(error) = cli.find_audited_database().and_then(|()| cli.find_server_folder()) {
         return exit::finish(Err(error.into()), &cli);
     }
-    // A short query can spend half of its time while Linux fills pages of 2 MiB with zeros. A refusal only costs this time.
+    // A short query can spend half of its time while Linux fills pages of 2 MiB with zeros. If this call fails, the
+    // query is only slower.
     #[cfg(target_os = "linux")]
     {
         use args::Command::{Aggregate, Count, Find, Get, History, Search};

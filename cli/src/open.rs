@@ -105,13 +105,13 @@ impl Cli {
         Ok(db)
     }
 
-    /// Opens the existing database for writing, runs `act` and closes it. If another process shares the folder, `act` uses
-    /// the database there.
+    /// Opens the existing database for writing, runs `action` and closes it. If another process shares the folder,
+    /// `action` runs as a client of that process.
     pub fn write<T>(&self, act: impl FnOnce(&Db) -> Outcome<T>) -> Outcome<T> {
         self.write_with(self.writing()?.create(false), act)
     }
 
-    /// Like [`Cli::write`], with options that begin with [`Cli::writing`]. They can create the database.
+    /// Like [`Cli::write`], with options that are built from [`Cli::write_options`]. They can create the database.
     pub fn write_with<T>(
         &self,
         options: Options,
@@ -121,7 +121,8 @@ impl Cli {
         self.act_with_others(options.clone(), |db| self.while_sharing(&options, db, act))
     }
 
-    /// Like [`Cli::write`], but waits for a shared folder. So `act` can use [`Db::database`] unless `--db` is a URL.
+    /// Like [`Cli::write`], but waits until no other process has the folder open. So `action` can use [`Db::database`]
+    /// unless `--db` is a URL.
     pub fn write_alone<T>(&self, act: impl FnOnce(&Db) -> Outcome<T>) -> Outcome<T> {
         self.act(self.writing()?.create(false), act)
     }
@@ -159,10 +160,10 @@ impl Cli {
         })
     }
 
-    /// Returns a result that needs signatures. `already` tries to produce it with read access, and returns `None` if
-    /// a block or a signature is still missing. In this case `sign` runs with write access. If the database cannot be
-    /// opened for writing, because another process has it open or it is read-only, `sign` runs with read access and
-    /// returns the last signed state.
+    /// Returns a result that needs signatures. `try_read_only` tries to produce it with read access, and returns
+    /// `None` if a block or a signature is still missing. In this case `sign` runs with write access. If the database
+    /// cannot be opened for writing, because another process has it open or it is read-only, `sign` runs with read
+    /// access and returns the last signed state.
     pub fn signed<T>(
         &self,
         already: impl FnOnce(&Db) -> Result<Option<T>>,
@@ -183,7 +184,7 @@ impl Cli {
             explain(&error);
             return Ok(sign(&reader)?);
         }
-        // By default this does not wait: a program may hold the lock, and then the last signed state is the answer.
+        // By default this does not wait for the lock. If a program holds it, the result is the last signed state.
         let wait_ms = u64::from(self.wait.unwrap_or(0)) * 1000;
         let options = self.sharing(self.writing()?.create(false).wait_ms(wait_ms))?;
         match self.open(options.clone()) {
@@ -199,8 +200,8 @@ impl Cli {
         }
     }
 
-    /// [`Cli::signed`] for a proof that is complete up to a time. If a reader gets one that `is_stale`, a writer makes a newer one.
-    /// Without the means for this, the earlier one is the result.
+    /// [`Cli::read_or_sign`] for a proof that is complete up to a time. If read access gives a proof that `is_stale`,
+    /// `sign` makes a newer one. If that fails, the stale proof is returned.
     pub fn signed_now<T>(
         &self,
         already: impl FnOnce(&Db) -> Result<Option<T>>,
@@ -320,7 +321,8 @@ impl Cli {
         Err(Error::new(Code::Unsupported, detail))
     }
 
-    /// Adds the sharing of the folder to `options`. Keys on the command line are for a database that this process has alone.
+    /// Enables sharing of the folder in `options`, unless the command line names signing keys. Another process would
+    /// not use these keys.
     fn sharing(&self, options: Options) -> Result<Options> {
         #[cfg(feature = "server")]
         if self.own_keys().is_some() {
@@ -329,7 +331,7 @@ impl Cli {
         Ok(options)
     }
 
-    /// Runs `act`. If it takes a while, other processes can use `db` meanwhile.
+    /// Runs `action`. If it takes longer than `SHARING_DELAY`, other processes can use `db` meanwhile.
     fn while_sharing<T>(
         &self,
         options: &Options,
@@ -340,7 +342,7 @@ impl Cli {
             return act(db);
         }
         std::thread::scope(|scope| {
-            // Nothing is sent. The channel closes when `act` has ended.
+            // Nothing is sent. The channel closes when `action` has ended.
             let (_running, ended) = channel::<()>();
             let share = move || {
                 if ended.recv_timeout(SHARES_AFTER) == Err(RecvTimeoutError::Timeout) {
@@ -365,7 +367,7 @@ impl Cli {
         self.act_on(&self.open(options)?, act)
     }
 
-    /// Like `act`, but uses the node that runs in the folder.
+    /// Like `open_and_run`, but connects to the cluster node that runs in the folder, if there is one.
     fn act_with_others<T>(
         &self,
         options: Options,

@@ -37,7 +37,7 @@ pub enum Format {
 pub enum Columns {
     /// Key, sequence number, revision, time and document. A terminal also shows actors.
     Usual,
-    /// In a pipe, a record that has an actor also has it, as the last column.
+    /// Like `Standard`, but a pipe also gets the actor of a record, as the last column.
     WithActor,
     /// Like `WithActor`, after a column with the collection.
     WithCollection,
@@ -378,7 +378,8 @@ pub fn note(format: Format, sentence: &str) {
     };
 }
 
-/// Prints what a query has left out, and the sentences about `unknown` fields. They replace the entries with exactly 0 records.
+/// Prints warnings about the values that a query has skipped, and the notes in `unknown_fields`. These notes replace
+/// the warnings that count exactly 0 records.
 pub fn note_left_out(left_out: &[Warning], unknown: &[String], format: Format) {
     let is_shown = |it: &&Warning| unknown.is_empty() || it.count > 0 || !it.is_exact;
     warn(format, left_out.iter().filter(is_shown));

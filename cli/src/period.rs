@@ -68,8 +68,8 @@ impl EventPeriod {
         period.narrow_object(filter)
     }
 
-    /// Reports the clock of a query if the user has not named it. The commit time is the usual one, so it is only named
-    /// for an empty result.
+    /// Prints whether the period refers to a field or to the commit time, unless the user has chosen this. The commit
+    /// time is the default, so it is only mentioned for an empty result.
     pub fn note(&self, is_empty: bool, format: Format) {
         if let Some(warnings) = self.warnings.get() {
             return warn(format, warnings);
@@ -108,7 +108,7 @@ impl LogPeriod {
         self.time.as_deref().filter(|field| *field != COMMIT_TIME)
     }
 
-    /// Names the clock if queries of this collection would use another one.
+    /// Prints that the period refers to the commit time, if queries of this collection would use the event time.
     pub fn note(&self, collection: &Collection, format: Format) -> Result<()> {
         if let (None, Some(field)) = (&self.time, self.period.by(collection, None)?.field()) {
             let other = format!("--time {field:?} uses the event time");

@@ -58,7 +58,7 @@ impl Cli {
         }
     }
 
-    /// Gives the commands that ask the server of `folder` its address, its CA and the token of its operator.
+    /// Sets the URL, the CA and the operator's token for the commands that connect to the server of `folder`.
     fn reach_server(&mut self, folder: &ServerFolder) -> Result<()> {
         let needs_url = match &self.command {
             // It finds the address itself, because some of its actions need the files.
@@ -138,7 +138,8 @@ impl Cli {
         }
     }
 
-    /// A single server answers through its folder, but a node does not.
+    /// Whether a cluster node runs in `folder`. Unlike a single server, a node serves no local clients through its
+    /// folder.
     fn is_running_node(&self, folder: &ServerFolder) -> Result<bool> {
         Ok(folder.is_in_use() && founding::is_member(&self.options()?, &self.db)?)
     }

@@ -1,5 +1,5 @@
-//! Asks witnesses to cosign checkpoints (C2SP tlog-witness). A server repeats [`cosignature`] for each new checkpoint. A
-//! database without a server calls [`ask_now`] or [`ask_once`].
+//! Asks witnesses to cosign checkpoints (C2SP tlog-witness). A server repeats [`request_cosignature`] for each new
+//! checkpoint. A database without a server calls [`ask_now`] or [`request_cosignatures`].
 
 mod address;
 
@@ -15,7 +15,7 @@ use futures_util::future::join_all;
 
 pub use address::{Address, addresses, parse_policy};
 
-/// Time limit for each answer of a witness.
+/// Time limit for each response of a witness.
 pub const ANSWER: Duration = Duration::from_secs(10);
 
 /// [`ask_once`] for other languages. `witnesses` and `policy` have the form of the settings in `[witness]`. Fails with
@@ -34,8 +34,8 @@ pub fn ask_now(collection: &Collection, witnesses: &[String], policy: &str) -> R
     Ok(cosigned)
 }
 
-/// Signs the log of a collection, asks `witnesses` at the same time to cosign the checkpoint, and stores their
-/// signatures. `needed` of them must sign.
+/// Signs the log of a collection, asks `witnesses` concurrently to cosign the checkpoint, and stores their signatures.
+/// `quorum` of them must sign.
 pub fn ask_once(
     collection: &Collection,
     witnesses: &[Address],
@@ -97,7 +97,7 @@ pub async fn cosignature(
     }
 }
 
-/// Sends a request to a witness. Fails with `unavailable` if there is no answer in time.
+/// Sends a request to a witness. Fails with `unavailable` if there is no response in time.
 async fn post(sender: &Sender, url: &Uri, body: String) -> Result<WitnessReply> {
     let answer = sender.exchange(url, "text/plain; charset=utf-8", body.into(), NOTE_BYTES_MAX);
     let failed = |why: String| Error::new(Code::Unavailable, format!("{url}: {why}"));

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   server ──▶ round: new leaves, verified and judged ───────▶ state: failures and alarms ──▶ log, webhook, result
-//!              (a thread that can be given up)                    │
+//!              (a thread that can be abandoned)                   │
 //!                                                                 └──▶ FOLDER/monitor.json, checkpoints, evidence
 //! ```
 //!
@@ -59,13 +59,14 @@ use self::state::{Alarm, Kind, Round};
 use self::verifying::Whole;
 use self::webhook::Webhook;
 
-/// The state file of its client, in the folder of the monitor.
+/// The file in the monitor's folder in which its database client stores the newest verified checkpoints.
 const CHECKPOINTS: &str = "checkpoints";
-/// Rounds that were given up and still wait for the server. No other one begins while there are more.
+/// Limit of the rounds that have timed out, and whose threads still wait for the server. Above it, no new round
+/// begins.
 const ABANDONED_MAX: usize = 20;
 /// How often the request to stop is checked.
 const LOOK: Duration = Duration::from_millis(200);
-/// Time limit for each answer of the webhook.
+/// Time limit for each response of the webhook.
 const WEBHOOK_ANSWER: Duration = Duration::from_secs(10);
 
 /// The importance of a line in the log of a monitor.
@@ -106,6 +107,7 @@ type Log = Box<dyn Fn(Level, &str) + Send>;
 pub struct Monitor {
     options: MonitorOptions,
     webhook: Option<Webhook>,
+    /// The persistent state, and the lock of the folder.
     memory: Memory,
     /// `None` unless the folder is that of an auditor.
     settings: Option<Settings>,
@@ -114,12 +116,13 @@ pub struct Monitor {
     witnessed_us: Option<i64>,
     audits: Audits,
     log: Log,
-    /// Rounds that were given up.
+    /// The threads of rounds that have timed out. They can still be blocked on the server.
     abandoned: Vec<thread::JoinHandle<()>>,
     /// Whether the webhook has not accepted a message in this round.
     has_webhook_failed: bool,
-    /// The findings of the round that is running, and the verdict of the last one. Both lack the alarms and failures of the state.
+    /// The findings of the running round, without the alarms and failures of the persistent state.
     found: Assessment,
+    /// The verdict of the last finished round, also without these alarms and failures.
     concluded: Assessment,
 }
 
@@ -214,7 +217,8 @@ impl Monitor {
         }
     }
 
-    /// Runs one round, and stores, logs and sends its result. Of several rounds, only those with new leaves are logged.
+    /// Runs one round, and stores, logs and sends its result. Unless `is_single`, a round without new leaves is not
+    /// logged.
     fn round(
         &mut self,
         is_only: bool,
@@ -267,7 +271,8 @@ impl Monitor {
         self.deliver()
     }
 
-    /// Asks the server. Returns `None` if `stop` is set.
+    /// Starts the thread of a round, and handles its events until it ends or times out. Returns `None` if `stop` is
+    /// set. The inner error is a failure of the server, and the outer one a failure of the monitor.
     fn verify(
         &mut self,
         round: &mut Round,
@@ -280,6 +285,7 @@ impl Monitor {
             let detail = "the server keeps too many requests open without a response";
             return Ok(Some(Err(Error::new(Code::Unavailable, detail))));
         }
+        // Let the copy apply the erasures and drops whose delay is over.
         let delay_us = self.options.erasure_delay.map_or(self.memory.state.delay_us, micros);
         let now_us = self.memory.now_us();
         self.memory.state.delay_us = delay_us;
@@ -291,6 +297,7 @@ impl Monitor {
                 &format!("the copy now follows {released} erasures or drops that have waited"),
             );
         }
+        // Start the round with a copy of the state. Only this thread changes the state itself.
         let stored = read_found(&*self.memory.host.vfs, &self.options.folder.join(CHECKPOINTS), 1)?;
         let sizes = self.memory.state.logs.iter().map(|(origin, log)| (origin.clone(), log.size));
         let task = Task {
@@ -309,6 +316,7 @@ impl Monitor {
         let thread = thread::spawn(move || task.run(&send));
         let clock = self.memory.host.clock.clone();
         let mut pace = Pace::new(clock.monotonic_us());
+        // Apply the events of the round. Progress extends its deadline.
         loop {
             if stop.load(Ordering::Relaxed) {
                 return Ok(None);

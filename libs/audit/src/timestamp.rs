@@ -1,4 +1,4 @@
-//! Time stamps of RFC 3161: the request, and the verification of the answer against the certificate of an authority.
+//! Time stamps of RFC 3161: the request, and the verification of the response against the certificate of an authority.
 //!
 //! A token is a signed message (RFC 5652) that contains the hash of the stamped text and the time. Its signer also signs
 //! the hash of its own certificate (RFC 5816).
@@ -42,7 +42,7 @@ const ID_SIGNING_CERTIFICATE: ObjectIdentifier =
 const ID_SIGNING_CERTIFICATE_V2: ObjectIdentifier =
     ObjectIdentifier::new_unwrap("1.2.840.113549.1.9.16.2.47");
 const ID_TIME_STAMPING: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.5.5.7.3.8");
-/// [`ID_TIME_STAMPING`] in DER without its head.
+/// [`ID_TIME_STAMPING`] in DER without its tag and length.
 const TIME_STAMPING: &[u8] = &[0x2b, 0x06, 0x01, 0x05, 0x05, 0x07, 0x03, 0x08];
 
 /// The beginning of a critical extension [`ID_POLICIES`] in DER. The last byte is the flag.
@@ -113,7 +113,7 @@ struct Opened {
 }
 
 impl Request {
-    /// A request for `text`, whose hash is sent. `random` makes the answer unique.
+    /// A request for `text`, whose hash is sent. `random` becomes the nonce.
     pub fn new(text: &str, mut random: [u8; 8]) -> Result<Self> {
         // A positive number without leading zeros.
         random[0] = (random[0] & 0x7f) | 0x40;
@@ -141,7 +141,7 @@ impl Request {
         request.to_der().map_err(internal)
     }
 
-    /// Reads the answer. Returns the verified token.
+    /// Verifies the response of the authority, and returns its token.
     pub fn read(&self, answer: &[u8], authority: &Authority) -> Result<Vec<u8>> {
         let token = message::token_of(answer)?;
         let Opened { info, .. } = authority.open(&token, &self.text)?;
@@ -260,7 +260,8 @@ impl Authority {
     }
 }
 
-/// Returns the certificate with policies that are not critical, and notes in `originals` what its issuer has signed.
+/// Returns the certificate with its policies marked as not critical. Records the bytes that its issuer has signed in
+/// `patches`.
 ///
 /// webpki refuses this extension if it is critical. The user accepts any policy of the authority, and then the extension
 /// restricts nothing (RFC 5280 section 6.1). Critical constraints on policies are still refused.
@@ -315,7 +316,7 @@ fn latest(time: Duration, info: &Info) -> Timestamp {
     Timestamp::from_micros(i64::try_from(latest).unwrap_or(i64::MAX))
 }
 
-/// Verifies the signature of the content `signed`. Returns the certificate of the signer.
+/// Verifies the signature of `content`. Returns the certificate of the signer.
 fn check_signature<'c>(
     message: &Message<'_>,
     signed: &[u8],
@@ -374,7 +375,7 @@ fn check_signature<'c>(
     Err(invalid("its signature is wrong"))
 }
 
-/// An algorithm in DER without the head of its sequence, as webpki compares it.
+/// An algorithm identifier in DER without the tag and length of its sequence, as webpki compares it.
 fn content_of(algorithm: &AlgorithmIdentifierOwned) -> Result<Vec<u8>> {
     Ok(Any::encode_from(algorithm).map_err(malformed)?.value().to_vec())
 }

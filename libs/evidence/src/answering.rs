@@ -11,7 +11,7 @@ use blockdb::{
 use crate::collecting::{RECEIPTS_BYTES_MAX, Selection, check_bytes, too_large};
 use crate::reader::file::RECORDS_MAX;
 
-/// Why a file has no answer. Its records are proven, but not that they are all.
+/// Why a file has no completeness proof. Its records are proven, but not that no others match.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unanswered {
     /// The kind of reason. With `read_only`, a database that is open for writing can make the answer.
@@ -42,7 +42,7 @@ impl Unanswered {
 
 /// A checked answer, or the proof of a period.
 pub(crate) struct Answered {
-    /// Its head.
+    /// The head of the proof, with the signed checkpoint.
     pub head: Head,
     /// The encoded pages. A period has none.
     pages: Option<Vec<u8>>,
@@ -133,6 +133,7 @@ pub(crate) fn ask(
             break;
         }
     }
+    // Check the proof as a reader would, and apply the limits of an evidence file.
     let question = request.question()?;
     let expected = AnswerOptions {
         filter: Some(&question.filter),
@@ -215,14 +216,14 @@ fn piece(db: &Db, request: &ProveFind) -> Result<AnswerPiece> {
     })
 }
 
-/// The errors that prevent an answer, but not receipts. Others are returned.
+/// Converts an error that prevents a completeness proof, but not receipts. Any other error is returned as such.
 fn unanswered(error: Error) -> Result<Unanswered> {
     match error.code() {
-        // No map fits the question.
+        // No map fits the query.
         Code::PreconditionFailed
         | Code::InvalidArgument
         | Code::TooLarge
-        // This process or node cannot make a statement, or is still building the maps.
+        // This process or node cannot write a map commitment, or is still building the maps.
         | Code::ReadOnly
         | Code::NotLeader
         | Code::RateLimited

@@ -53,8 +53,8 @@ pub fn check(
     Ok(checked)
 }
 
-/// Like [`check`], but it only fails for invalid data: the assessment says whether the file is proven. With `asked`, the file must
-/// prove that this result is complete.
+/// Like [`check`], but it only fails for invalid data: the assessment says whether the file is proven. With
+/// `required_query`, the file must prove that it has the complete result of this query.
 pub fn assess(
     html: &[u8],
     reader: &Reader<'_>,

@@ -1,5 +1,5 @@
-//! Makes an evidence file: finds the records, requests their answer and their receipts, and checks these as the reader of the
-//! file will.
+//! Makes an evidence file: finds the records, requests their receipts and the proof that they are complete (the
+//! answer), and checks these as the reader of the file will.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -125,7 +125,7 @@ pub(crate) struct Matches {
     is_cut: bool,
 }
 
-/// Makes the file. The collection can have changed since the query that returned `found`.
+/// Makes the file. The collection can have changed since the query that returned `matched`.
 pub(crate) fn complete(
     db: &Db,
     name: &str,
@@ -137,6 +137,7 @@ pub(crate) fn complete(
     let collection = db.collection(name);
     let key_lines = db.verifier_key()?;
     let keys = VerifierKeys::parse(&key_lines)?;
+    // Request the completeness proof, and wait until the witnesses have cosigned its checkpoint.
     let mut was_answered = false;
     let made = recipient.witnessed(&collection, |last| {
         let answered = match found.is_cut {
@@ -145,7 +146,7 @@ pub(crate) fn complete(
         };
         let note = match (&answered, found.records.iter().max_by_key(|record| record.seq)) {
             (Ok(answered), _) => answered.head.checkpoint.clone(),
-            // The file must not lose its completeness for the sake of the witnesses.
+            // A retry for a cosigned checkpoint must not drop the completeness proof of the first attempt.
             (Err(why), _) if was_answered => {
                 return Err(Error::new(Code::PreconditionFailed, why.detail.as_str()));
             }
@@ -164,6 +165,7 @@ pub(crate) fn complete(
         Ok(answered) => in_order(&collection, selection, answered, found.records)?,
         Err(_) => found.records,
     };
+    // Request the receipts. The completeness proof is included if it fits next to them.
     let held = answered.as_ref().ok().map(|answered| &answered.head.checkpoint[..]);
     let (receipts, link) = prove_all(&collection, &records, held)?;
     let witnesses = common_witnesses(&receipts, held)?;
@@ -197,7 +199,7 @@ pub(crate) fn complete(
     })
 }
 
-/// The witnesses that have signed the checkpoints of all receipts, and the checkpoint `other`.
+/// The witnesses that have signed the checkpoints of all receipts, and `answer_checkpoint`.
 fn common_witnesses(receipts: &[Vec<u8>], other: Option<&str>) -> Result<BTreeSet<String>> {
     let mut notes = BTreeSet::from_iter(other.map(str::to_owned));
     for receipt in receipts {
@@ -207,7 +209,7 @@ fn common_witnesses(receipts: &[Vec<u8>], other: Option<&str>) -> Result<BTreeSe
     Ok(each.into_iter().reduce(|common, names| &common & &names).unwrap_or_default())
 }
 
-/// The names of the witnesses in a signed checkpoint. Lines that carry leaves have our own names.
+/// The names of the witnesses in a signed checkpoint. Lines named `blockdb/...` carry leaves, and are not signatures.
 pub(crate) fn witnesses_of(note: &str) -> Result<BTreeSet<String>> {
     let note = Note::parse(note)?;
     let origin = Checkpoint::parse_text(note.text())?.origin;
@@ -238,8 +240,8 @@ pub(crate) fn matches(collection: &Collection, selection: &Selection) -> Result<
     Ok(Matches { records, is_cut: false })
 }
 
-/// Takes the records of an answer, in the order of the query that has `found` them. Those that a query leaves out, such as
-/// the revision that ends a record, come last.
+/// Takes the records of an answer, and sorts them like the query result `matched`. Those that a query omits, such as
+/// soft deletes, come last.
 fn in_order(
     collection: &Collection,
     selection: &Selection,
@@ -269,7 +271,7 @@ fn in_order(
 /// Requests a receipt for each record. The record that is last in the log is proven first, and its checkpoint is the anchor.
 /// The other receipts keep the checkpoints that the database chooses, because witnesses may have signed only those.
 ///
-/// Also returns the consistency proof from the anchor to `other`, the checkpoint of an answer, if their sizes differ.
+/// Also returns the consistency proof from the anchor to `answer_checkpoint`, if their sizes differ.
 pub(crate) fn prove_all(
     collection: &Collection,
     records: &[Record],

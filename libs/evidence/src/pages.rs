@@ -12,7 +12,7 @@ use crate::reader::file::{
     SINCE_VERSION_LINE, VERSION_LINE, checksum_line,
 };
 
-/// The verifier as WebAssembly. Both pages contain it, in the place of [`VERIFIER_MARK`].
+/// The verifier as WebAssembly. It replaces [`VERIFIER_PLACEHOLDER`] in both pages.
 const VERIFIER: &[u8] = include_bytes!("../pages/verifier.wasm.gz");
 const VERIFIER_MARK: &str = "{{verifier}}";
 /// The hashes of the pages that this version and earlier ones write, one per line.

@@ -2,8 +2,8 @@
 //! method and its results.
 //!
 //! ```text
-//!   counts of a server, every five minutes ──▶ Watch ───┐
-//!   groups of `aggregate`, per hour ─────────▶ stored ──┼─▶ one Detector per series ──▶ Finding
+//!   counts of a server, every five minutes ──▶ watch ───┐
+//!   groups of `aggregate`, per hour ─────────▶ stored ──┼─▶ one Detector per series ──▶ Anomaly
 //!   the series of NAB ───────────────────────▶ example ─┘
 //! ```
 //!

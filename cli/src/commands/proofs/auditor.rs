@@ -157,6 +157,7 @@ impl Init {
     fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         let path = self.folder.path();
         check_output(path)?;
+        // Read the keys. Those of an existing folder take precedence.
         let earlier = AuditorFolder::open(path)?;
         let mut witnesses = Vec::new();
         for file in &self.witness_keys {
@@ -169,6 +170,7 @@ impl Init {
             Error::invalid("--verifier-key is missing; ask the operator for the output of `blockdb verifier-key`, over a channel that you trust")
         })?;
 
+        // Check that the keys belong to the database.
         let address = address(cli, earlier.as_ref().and_then(AuditorFolder::address))?;
         if let Some(address) = &address {
             // A wrong key or address would leave an alarm in the folder.
@@ -188,6 +190,7 @@ impl Init {
             }
         }
 
+        // Write the folder, and run the first verification.
         let folder = AuditorFolder::init(path, keys, &witnesses, address)?;
         note(cli.output, &format!("the auditor's folder is {}", path.display()));
         if folder.address().is_none() {
@@ -223,7 +226,7 @@ pub fn keys_for_copy(cli: &Cli, folder: &AuditorFolder) -> Result<Option<Verifie
     Ok(Some(keys))
 }
 
-/// Words the refusal of a file for an auditor with a folder, who edits no file of keys.
+/// Rewords a failed check for an auditor with a folder. The advice names `blockdb auditor`, not a file of keys.
 pub fn advised(failure: Failure, folder: &AuditorFolder) -> Failure {
     let (Failure::Alarm(error) | Failure::Refused(error)) = &failure else { return failure };
     Failure::Alarm(match error.reason() {
@@ -281,9 +284,9 @@ fn absolute(path: &Path) -> Result<PathBuf> {
     std::path::absolute(path).map_err(|error| Error::storage("find", path, error))
 }
 
-/// The `earlier` address with the changes of the command line.
+/// Returns the `existing` address with the changes of the command line.
 fn address(cli: &Cli, earlier: Option<&Address>) -> Result<Option<Address>> {
-    // This refuses a token in the place of its file.
+    // This fails if the user has passed a token instead of the name of its file.
     cli.connect_options()?;
     let database = match earlier {
         Some(earlier) if !cli.has_db_argument => earlier.database.clone(),

@@ -1,5 +1,5 @@
-//! `check`: verifies a receipt, an answer, an evidence file or a period file. It trusts only the verifier keys or the auditor's folder of
-//! the user.
+//! `check`: verifies a receipt, an answer (a completeness proof), an evidence file or a period file. It trusts only
+//! the verifier keys or the auditor's folder of the user.
 
 mod answer;
 #[cfg(feature = "server")]
@@ -118,7 +118,8 @@ struct Case<'a> {
 type Remember<'a> = &'a dyn Fn(&str) -> blockdb::Result<()>;
 
 impl Case<'_> {
-    /// Remembers the checkpoint `signed` of a file that is proven, and that is known to be of the user's history.
+    /// Saves the checkpoint `signed_note`, if its file is proven and belongs to the history that the user has
+    /// verified.
     fn keep(&self, signed: &str, assessment: &Assessment, output: &Output) {
         if assessment.is_proven()
             && assessment.warnings().all(|it| it.topic != "history")
@@ -211,6 +212,7 @@ impl Check {
         self.check_as(Reader::new(trust.keys()), &|_| Ok(()), path, output)
     }
 
+    /// Checks the file against the keys of `reader`, with the check that fits the format of the file.
     fn check_as(
         &self,
         reader: Reader<'_>,
@@ -386,7 +388,7 @@ pub fn no_periods() -> Error {
     Error::new(Code::Unsupported, "this build cannot read a period file; use one with the server")
 }
 
-/// What a receipt shows apart from its verdict.
+/// The rows that are printed below the verdict of a receipt.
 fn facts(checked: &Checked) -> Vec<(&'static str, String)> {
     let key = &checked.record.key;
     let revision = checked.record.revision;

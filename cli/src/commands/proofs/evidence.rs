@@ -75,6 +75,7 @@ impl Evidence {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         let path = Some(self.out.as_path()).filter(|out| *out != Path::new("-"));
         path.map(check_output).transpose()?;
+        // Select the records. The period of a followed table refers to the commit times in its source database.
         let filter = parse_filter(&self.filter)?;
         let is_of_source = self.period.time.is_none()
             && !self.period.is_open()
@@ -98,6 +99,7 @@ impl Evidence {
         };
         self.warn_of_coverage(cli)?;
         let keys = self.verifier_key.as_ref().map(VerifierKeys::from_file).transpose()?;
+        // Choose the format by the name of the file. Without a known extension, try a page first.
         let extension = path.and_then(Path::extension).map(|it| it.to_ascii_lowercase());
         let is_named = |name: &str| extension.as_ref().is_some_and(|it| it == name);
         let period = whole_period(&selection)?;
@@ -121,6 +123,7 @@ impl Evidence {
                 page
             }
         };
+        // Report the limits and the contents of the file.
         let evidence =
             delivered(Made { lacks_witnesses: evidence.lacks_witnesses, proof: evidence }, cli);
         if let Some(period) = evidence.period.as_ref().filter(|it| it.is_unfinished()) {
@@ -262,7 +265,8 @@ impl Evidence {
         Ok(())
     }
 
-    /// Prints the notes of `find` about a filter that may miss records, and why the file has no answer. Returns `made`.
+    /// Prints the notes of `find` about a filter that may miss records, and why the file has no completeness proof.
+    /// Returns `evidence` unchanged.
     fn explain(
         &self,
         db: &Db,

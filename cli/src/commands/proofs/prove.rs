@@ -1,4 +1,4 @@
-//! `prove`: writes the receipt of a record, or the answer to a question.
+//! `prove`: writes the receipt of a record, or an answer, which proves that a query result is complete.
 
 mod answer;
 

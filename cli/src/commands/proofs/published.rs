@@ -6,7 +6,7 @@ use blockdb::{Db, Error, Result, VerifyOptions};
 
 use crate::output::{Output, printable};
 
-/// Whether `--against` names a place with many checkpoints, and no file with one.
+/// Whether `--against` names a bucket or a folder of checkpoints, and not a file with one checkpoint.
 pub fn is_place(against: &Path) -> bool {
     let text = against.to_string_lossy();
     text.contains("://") || text.starts_with("file:") || against.is_dir()
@@ -16,7 +16,7 @@ pub fn is_place(against: &Path) -> bool {
 #[cfg(feature = "server")]
 pub type Compared = blockdb_storage::PublishedReport;
 
-/// The checkpoints in a place.
+/// The checkpoints that a server has published in an object store.
 #[cfg(feature = "server")]
 pub struct Published(blockdb_storage::Published);
 
@@ -48,7 +48,7 @@ pub fn print(output: &mut Output, found: &Compared) -> std::io::Result<()> {
     output.line(&format!("published checkpoints: {}, all of them in the logs", found.checkpoints))
 }
 
-/// A build without the server has no client for places.
+/// A stub for builds without the server, which have no client for object stores.
 #[cfg(not(feature = "server"))]
 #[derive(serde::Serialize)]
 #[allow(dead_code, reason = "only a client for places creates it")]

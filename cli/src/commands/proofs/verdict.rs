@@ -1,4 +1,5 @@
-//! Shows an [`Assessment`], and ends the command as it demands. In JSON, the report of the command has it in the field `assessment`.
+//! Prints an [`Assessment`], and derives the exit status from it. In JSON, the report of the command has it in the
+//! field `assessment`.
 
 use std::io::ErrorKind;
 
@@ -7,7 +8,7 @@ use blockdb::proof::Assessment;
 use crate::exit::{Failure, Outcome};
 use crate::output::{Output, note};
 
-/// Prints one table: the verdict, a line for each topic, `facts`, and the footnote. It prints nothing in JSON.
+/// Prints one table: the verdict, a line for each topic, `detail_rows`, and the footnote. It prints nothing in JSON.
 pub fn show(output: &mut Output, assessment: &Assessment, facts: Vec<(&str, String)>) -> Outcome {
     if output.is_json() {
         return Ok(());

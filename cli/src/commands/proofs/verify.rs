@@ -87,6 +87,7 @@ impl Verify {
         let published = self.against.as_deref().filter(|place| is_place(place));
         let published = published.map(Published::list).transpose()?;
 
+        // Hash the database.
         let progress = progress_bar(0, "{bar:30} {human_pos} of {human_len} entries, {eta} left");
         let report = self.verify(cli, &mut options, &|done, total| {
             progress.set_length(total);
@@ -94,6 +95,7 @@ impl Verify {
         });
         progress.finish_and_clear();
         let (mut report, db) = report?;
+        // Compare it with the published checkpoints, and add the result to the assessment.
         let compared = match published.filter(|_| report.interrupted.is_none()) {
             Some(published) => published.check(&db, &options).map(Some),
             None => Ok(None),
@@ -126,6 +128,7 @@ impl Verify {
                 "the logs contain the published checkpoints that were compared",
             );
         }
+        // Print the report.
         if output.is_json() {
             output.object(&Shown { report: &report, published })?;
         } else {
@@ -136,7 +139,7 @@ impl Verify {
             if has_evidence && report.faults.is_empty() {
                 verdict::show(output, &report.assessment, Vec::new())?;
             } else {
-                // The last line names the server's claim.
+                // Print only the missing proofs. The summary already says if the result is a claim of the server.
                 for warning in
                     report.assessment.warnings().filter(|it| it.standing == Standing::Open)
                 {
@@ -146,6 +149,7 @@ impl Verify {
             output.line(&summary(&report, cli.url().is_some() && !has_evidence))?;
             published.map_or(Ok(()), |found| published::print(output, found))?;
         }
+        // The most serious problem decides the exit status.
         if let Some(first) = report.faults.first() {
             let mut error = violation(&report, first);
             if let Err(other) = compared {
@@ -257,7 +261,8 @@ struct Shown<'a> {
     published: Option<&'a Compared>,
 }
 
-/// The command that continues the run `asked`. Without the reader's files, it would check less.
+/// The message that says how to resume an interrupted `command`. It repeats the options, so that the next run checks
+/// as much.
 fn again(cli: &Cli, asked: &Verify, at: &Interrupted) -> String {
     let name = &at.collection;
     let block = at.from_block;
@@ -318,7 +323,8 @@ fn print_findings(output: &mut Output, report: &VerifyReport) -> std::io::Result
     Ok(())
 }
 
-/// The last line. It counts the reserved collections apart. `is_claim` says that only the server has read the data.
+/// The last line of the report. It counts reserved collections separately. `is_server_claim` is true if only the
+/// server has read the data.
 fn summary(report: &VerifyReport, is_claim: bool) -> String {
     let (reserved, own): (Vec<_>, Vec<_>) =
         report.collections.iter().partition(|it| it.name.starts_with('_'));

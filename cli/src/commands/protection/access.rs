@@ -175,7 +175,7 @@ fn grant(text: &str) -> Result<Grant> {
 }
 
 impl Cli {
-    /// Runs `act` on the server, or on the folder of a database.
+    /// Runs `request` on the server, or on the folder of a database.
     fn manage(&self, act: &AccessRequest) -> Outcome<Answer> {
         self.write(|db| Ok(db.manage_access(act)?))
     }

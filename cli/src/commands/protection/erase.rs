@@ -53,7 +53,7 @@ pub struct Erase {
     yes: bool,
 }
 
-/// Reminds of the table, if the collection `name` follows one.
+/// Warns that erased data can come back, if the collection `name` follows a PostgreSQL table.
 pub(super) fn note_source(db: &blockdb::Db, name: &str, cli: &Cli) -> blockdb::Result<()> {
     if db.collection(name).describe()?.settings.is_followed() {
         note(

@@ -1,4 +1,4 @@
-//! `expire`: confirms the clock, and erases what is due by it. Without `--yes` it only counts.
+//! `expire`: confirms that the clock is right, and erases the expired records. Without `--yes` it only counts them.
 
 use clap::Args;
 

@@ -145,7 +145,7 @@ impl Hold {
     }
 }
 
-/// Whether a filter limits `field` by a text.
+/// Whether a filter has a range on `field` with a text as a bound.
 fn has_text_range(filter: &Object, field: &str) -> bool {
     filter.iter().any(|(name, condition)| match condition {
         Value::Object(limits) if name == field => ["$gt", "$gte", "$lt", "$lte"]

@@ -105,7 +105,7 @@ fn check_scope(
     Ok(())
 }
 
-/// The error after a search that has passed over damaged leaves.
+/// The error after a search that has skipped damaged leaves.
 fn incomplete(damaged: &[&str], cli: &Cli) -> Error {
     let names = damaged.join(", ");
     let program = &cli.program;

@@ -125,6 +125,7 @@ impl Aggregate {
             as_of_seq: self.moment.as_of_seq,
             all_revisions: self.all_revisions,
         };
+        // Run the query, and print notes about records that it may have missed.
         let tally = Tally::default();
         let groups = collection.aggregate_tallying(&query, &tally)?;
         // Without `by` and `per`, there is a group even without records.
@@ -143,6 +144,7 @@ impl Aggregate {
         named.extend(fields.map(|field| (field.as_str(), Value::Null)));
         let sentences = similar::unknown_fields_in(&collection, &named, self.all_revisions)?;
         note_left_out(&tally.take(), &sentences, output.format());
+        // Print the groups as JSON, as CSV in a pipe, or as a table on a terminal.
         if output.is_json() {
             groups.iter().try_for_each(|group| output.line(&group.to_json()))?;
             return Ok(());
@@ -164,7 +166,7 @@ impl Aggregate {
         Ok(())
     }
 
-    /// The heading of each column, and the path of its values in a group.
+    /// The columns of the result.
     fn columns(&self) -> Vec<(String, String)> {
         let by = field_list(&self.by).into_iter().map(|field| {
             let path = format!("by.{field}");

@@ -14,7 +14,7 @@ pub struct TypedQuery {
 }
 
 impl TypedQuery {
-    /// The records that match both the query and `filter`.
+    /// Parses the query, and returns a filter for the records that match both the query and `filter`.
     pub fn and(&self, filter: Object, collection: &Collection) -> Result<Typed> {
         let Some(text) = &self.query else {
             return Ok(Typed { filter, hints: Vec::new(), warnings: Vec::new() });

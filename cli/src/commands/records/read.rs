@@ -193,7 +193,8 @@ fn attributed(record: Record) -> Result<Record> {
     Ok(Record { timestamp, actor: author(&record.document.try_to_object()?), ..record })
 }
 
-/// The journals of followers. They are not data of users, so commands for all collections leave them out.
+/// The collections in which `follow` keeps its own journals. They hold no user data, so commands for all collections
+/// skip them.
 pub(super) fn journals(db: &blockdb::Db) -> Result<Vec<String>> {
     let mut journals = Vec::new();
     for info in db.collections("")?.into_iter().filter(|it| is_journal_name(&it.name)) {

@@ -55,7 +55,7 @@ impl Unusual {
         let by = field_list(&self.by);
         let time = self.time.clone().or(collection.describe()?.settings.time_field);
         let (since, until) = Period::new(self.since, self.until, None).times()?;
-        // Hours that have not passed are not silence.
+        // Hours in the future must not count as hours without records.
         let now = Timestamp::from_micros(Host::real().clock.wall_us());
         let until = until.map(|until| until.min(now)).or(time.is_none().then_some(now));
         let records = Aggregate { filter, by, time, all_revisions: true, ..Aggregate::new() };

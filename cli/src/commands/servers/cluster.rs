@@ -219,7 +219,7 @@ pub(super) fn url_of(cli: &Cli, address: &str) -> String {
     format!("{}://{address}", if cli.has_authority() { "https" } else { "http" })
 }
 
-/// Removes a node, after its replicas of further groups have moved to other nodes.
+/// Removes a node, after its replicas of shards have moved to other nodes.
 fn remove(
     urls: &str,
     node: u64,

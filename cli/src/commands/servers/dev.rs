@@ -19,6 +19,7 @@ use crate::output::{Output, note};
 
 /// Delay before a node that has ended is restarted, so that users can see the cluster without it.
 const AGAIN: Duration = Duration::from_secs(5);
+/// Interval at which the nodes and the shutdown flag are polled.
 const LOOK: Duration = Duration::from_millis(100);
 /// How long a node may take to end on Windows.
 #[cfg(not(unix))]
@@ -53,6 +54,7 @@ impl Dev {
         let dir = cli.folder()?;
         let folder = |node: u16| dir.join(format!("node-{node}"));
         let options = cli.writing()?.create(true);
+        // Bootstrap the cluster at the first start.
         if !founding::is_member(&options, &folder(1))? {
             let address = |port: u16| format!("127.0.0.1:{port}");
             let member = |node: u16| {
@@ -72,6 +74,7 @@ impl Dev {
             );
             note(output.format(), &text);
         }
+        // Supervise each node in a thread, and print the output of all until Ctrl-C.
         let ending = Arc::new(AtomicBool::new(false));
         let asked = ending.clone();
         ctrlc::set_handler(move || asked.store(true, Ordering::Release)).map_err(|error| {
@@ -112,7 +115,7 @@ fn is_node(options: &Options, folder: &Path) -> bool {
     founding::is_member(options, folder).unwrap_or(true)
 }
 
-/// Runs a node and restarts it when it ends, until `ending` is set or its folder is deleted.
+/// Runs a node and restarts it when it exits, until `shutdown` is set or its folder is deleted.
 fn keep_running(
     node: u16,
     folder: &PathBuf,
@@ -158,8 +161,8 @@ fn start(folder: &PathBuf) -> Result<Child> {
     command.spawn().map_err(failed)
 }
 
-/// Waits until a node has ended. Sends SIGTERM when `ending` is set. After Ctrl-C in a terminal, the node has already
-/// received a signal.
+/// Waits until a node has exited. Sends SIGTERM when `shutdown` is set. After Ctrl-C in a terminal, the node has
+/// already received a signal.
 fn wait(child: &mut Child, ending: &AtomicBool) -> Result<ExitStatus> {
     let failed = |error| Error::new(Code::Internal, format!("cannot wait for a node: {error}"));
     while !ending.load(Ordering::Acquire) {
@@ -177,6 +180,7 @@ fn pause() {
     thread::sleep(LOOK);
 }
 
+/// Sends SIGTERM to a node.
 #[cfg(unix)]
 fn end(child: &Child) {
     let process = i32::try_from(child.id()).ok().and_then(rustix::process::Pid::from_raw);

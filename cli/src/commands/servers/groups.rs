@@ -1,5 +1,5 @@
-//! The commands of `cluster` that concern groups. The cluster carries out an order on its own, so a command that waits can be
-//! interrupted at any time.
+//! The commands of `cluster` that concern Raft groups. The cluster completes an admin request in the background, so a
+//! command that waits can be interrupted at any time.
 #![allow(clippy::disallowed_methods, reason = "these waits for other processes are never replayed")]
 
 use std::time::{Duration, Instant};
@@ -17,9 +17,9 @@ use crate::exit::Outcome;
 use crate::output::{Format, Output, note, printable};
 
 const HEADINGS: [&str; 6] = ["group", "leader", "nodes", "collections", "bytes", "state"];
-/// A command that waits gives up if the cluster does not answer for this long.
+/// A waiting command fails if the cluster does not respond for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// A command that waits says why after this time, and at most this often.
+/// A waiting command prints its reason after this time, and at most this often.
 const NOTE_EVERY: Duration = Duration::from_secs(2);
 
 #[derive(Subcommand, Debug)]
@@ -161,7 +161,7 @@ impl Action {
     }
 }
 
-/// Whether a group is incomplete for another reason than silent nodes, which may never return.
+/// Whether a group is incomplete for another reason than unreachable nodes, which may never return.
 fn is_changing(group: &GroupStatus) -> bool {
     let has_steps = group.group > 0 && !(group.joining.is_empty() && group.leaving.is_empty());
     !group.is_complete && (group.silent.is_empty() || has_steps)
@@ -206,7 +206,7 @@ pub fn await_recovery(cli: &Cli, group: u32, format: Format) -> Result<()> {
     asked.wait(asked.send(&Order::Show(None))?, None, &Patience { no_wait: false }, left).map(drop)
 }
 
-/// The cluster that a command talks to.
+/// Sends admin requests about groups to the cluster of `--db`.
 struct Asked {
     urls: String,
     options: ConnectOptions,
@@ -222,7 +222,7 @@ impl Asked {
         order(&self.urls, what, &self.options)
     }
 
-    /// Asks for the status until `left` names nothing that is left to do.
+    /// Polls the status until `pending_work` returns `None`.
     fn wait(
         &self,
         mut status: GroupsResponse,
@@ -238,7 +238,7 @@ impl Asked {
             waiting.pause(&reasons.join("; "));
             match self.send(&Order::Show(collection.map(str::to_owned))) {
                 Ok(newer) => (status, answered) = (newer, Instant::now()),
-                // The next leader continues with the order.
+                // The next leader continues with the request.
                 Err(error)
                     if error.code() == Code::Unavailable && answered.elapsed() < SILENCE_MAX => {}
                 Err(error) => return Err(error),
@@ -270,7 +270,7 @@ impl Asked {
     }
 }
 
-/// The pauses of a command that waits for the cluster.
+/// The growing delays between the polls of a command that waits for the cluster.
 pub struct Waiting {
     format: Format,
     pause: Duration,

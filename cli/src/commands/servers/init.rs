@@ -1,4 +1,5 @@
-//! `init`: makes the folder of a guarded server. The work is done by [`blockdb_server::setup`].
+//! `init`: makes the folder of a server with TLS, tokens and encryption. The work is done by
+//! [`blockdb_server::setup`].
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! `cluster recover` on a running cluster: continues further groups that have lost their majority.
+//! `cluster recover` on a running cluster: recovers shards (groups other than 0) that have lost their majority.
 
 use blockdb::{Code, Error, Timestamp};
 use blockdb_server::node::cluster::{RecoverGroupRequest, RecoverGroupResponse, recover_group};
@@ -44,6 +44,7 @@ pub fn run_for_waiting(
                       name the folder of a stopped node";
         return Err(Error::invalid(detail).into());
     }
+    // Preview each group. Begin its recovery if this is confirmed, and if it does not need `--give-up`.
     let mut recovered = Vec::new();
     let mut lost = Vec::new();
     let mut held = Vec::new();

@@ -134,12 +134,14 @@ fn print_ends(
     Ok(output.rows(&["group", "term", "entry"], all.map(row).collect())?)
 }
 
-/// Whether a status with the id `cluster` is from the cluster of the node `own`. Nodes of earlier versions show the secret id.
+/// Whether the cluster id `cluster` of a status is that of the node `identity`. Nodes of earlier versions report the
+/// secret id.
 fn is_own(own: Identity, cluster: &[u8]) -> bool {
     [own.shown(), own.group].iter().any(|own| cluster == own)
 }
 
-/// Asks the other members of the node in `dir` whether its cluster has a majority, or a newer one that continues it.
+/// Queries the peers of the node in `dir`, to learn whether its cluster, or a recovered successor of it, has a
+/// majority.
 fn ask_others(cli: &Cli, dir: &Path, options: &Options) -> Result<(Identity, Others)> {
     let (own, others) = founding::others(options, dir)?;
     let urls: Vec<String> = others.iter().map(|address| url_of(cli, address)).collect();

@@ -111,6 +111,7 @@ impl Serve {
     }
 
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
+        // Load the configuration.
         let mut sources = Sources {
             file: self.config.clone(),
             environment: environment(),
@@ -136,6 +137,7 @@ impl Serve {
         // The service manager of Windows does not wait until a large database is open.
         #[cfg(windows)]
         let _service = blockdb_server::begin_service();
+        // Refuse a wrong folder or user before anything is created.
         if cli.has_default_db && !cli.has_database() {
             let shown = cli.db.display();
             let detail = format!(
@@ -169,6 +171,7 @@ impl Serve {
         }
         #[cfg(unix)]
         allow_more_files();
+        // Run as a node of a cluster, if the folder belongs to one or joins one.
         if is_member || !self.join.is_empty() {
             let dir = cli.folder()?.to_owned();
             if self.listen.is_none() {

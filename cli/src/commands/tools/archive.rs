@@ -1,5 +1,5 @@
-//! `archive`: sets where the closed segments of a folder move, moves those that are due, and shows what is where. It also takes
-//! the ownership of objects, and deletes unused ones.
+//! `archive`: configures the object store for closed ledger segments, moves the segments that are due, and shows how
+//! much is archived. It also takes the ownership of objects, and deletes unused ones.
 
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
@@ -196,7 +196,8 @@ impl Archive {
         })
     }
 
-    /// Changes the settings in the folder `dir`, if their place answers. Returns the former place if it was another one.
+    /// Changes the settings in the folder `dir`, if their object store is reachable. Returns the former location if it
+    /// has changed.
     fn store(&self, dir: &Path, has_database: bool) -> Outcome<Option<String>> {
         let before = ArchiveSettings::load(&RealVfs, dir)?;
         let settings = self.changed(before.clone())?;
@@ -216,7 +217,8 @@ impl Archive {
             )
             .into());
         }
-        // The database tests a place that it already uses. Creating its folder here would hide a missing mount.
+        // The database itself tests a location that it already uses. Creating its folder here would hide a missing
+        // mount.
         if !settings.place.is_empty()
             && (&settings.place, &settings.endpoint) != (&before.place, &before.endpoint)
         {

@@ -60,7 +60,7 @@ impl Backup {
             .into());
         }
         self.dir.as_deref().map(check_output).transpose()?;
-        // A server takes an empty name for the place in its configuration.
+        // For a server, an empty name means the destination in its configuration.
         let dir = self.dir.clone().unwrap_or_default();
         let report = cli.write(|db| {
             // The node in this folder has another working directory.
@@ -166,7 +166,8 @@ fn print_verified(report: &VerifiedBackup, output: &mut Output) -> Outcome {
     )))
 }
 
-/// Names the place of a scheduled backup that was just made, and its risk. A token may have the right to make one, but not to read the statistics.
+/// Returns notes with the destination of the scheduled backup that was just made, and its risk. A token may have the
+/// right to make a backup, but not to read the statistics.
 fn describe_place(db: &Db) -> Vec<String> {
     const SETTING: &str = "the backup is in the `backup.place` of the server";
     match db.stats().map(|stats| stats.backup) {

@@ -352,6 +352,7 @@ impl Story<'_> {
         Ok(self.output.flush()?)
     }
 
+    /// Runs and times one step. `action` returns its result and the lines to print.
     fn step<T>(
         &mut self,
         title: &str,

@@ -10,7 +10,7 @@ use crate::args::Cli;
 use crate::exit::Outcome;
 use crate::output::{Output, note};
 
-/// Keys that are listed for each damaged place. JSON output contains more.
+/// Keys that are listed for each damaged range. JSON output contains more.
 const KEYS_MAX: usize = 20;
 
 #[derive(Args, Debug)]
@@ -66,7 +66,7 @@ impl Repair {
     }
 }
 
-/// One line for a damaged place: its collection, sequence numbers and keys.
+/// One line for a damaged range of the ledger: its collection, sequence numbers and keys.
 fn describe(collection: &str, lost: &Lost) -> String {
     let Lost { first_seq, leaves, keys, file, offset, what } = lost;
     let seqs = match leaves {

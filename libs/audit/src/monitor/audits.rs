@@ -1,5 +1,5 @@
-//! What a monitor does with audited statements: a false one is an alarm, one that it could not check is reported, and a right one is
-//! signed.
+//! Handles the audits of map commitments, which messages call statements. An invalid commitment raises an alarm, an
+//! unchecked one is reported, and a valid one is signed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -16,7 +16,8 @@ use zeroize::Zeroizing;
 
 use super::{Level, Monitor, MonitorOptions};
 
-/// The files in the monitor's folder: the secret key, the public key, the signed notes, and the newest right statements.
+/// The files in the monitor's folder: the secret key, the public key, the signed notes, and the newest valid
+/// commitments.
 const SECRET: &str = "auditor.secret";
 const PUBLIC: &str = "audits.key";
 const NOTES: &str = "audits";
@@ -27,8 +28,8 @@ const PUBLIC_ALIAS: &str = "auditor.key";
 /// A key has about 400 bytes at most.
 const KEY_BYTES_MAX: usize = 4 << 10;
 
-/// The newest right statement of a collection. An idle collection makes no other one, so a monitor that gets a key later, or has lost
-/// its notes, must still sign it.
+/// The newest valid commitment of a collection. An idle collection makes no further one. So a monitor that gets a key
+/// later, or has lost its signed notes, must still sign this one.
 #[derive(Serialize, Deserialize)]
 struct Newest {
     seq: u64,
@@ -38,12 +39,12 @@ struct Newest {
     is_signed: bool,
 }
 
-/// The signatures of a monitor.
+/// Signs the commitments that the monitor has found valid, and stores the signatures in its folder.
 pub struct Audits {
     key: Option<SigningKey>,
     folder: PathBuf,
     newest: BTreeMap<String, Newest>,
-    /// The collections about whose statements the monitor has said that it does not audit them.
+    /// The collections for which the monitor has already warned that it does not audit their commitments.
     unaudited: BTreeSet<String>,
 }
 
@@ -133,7 +134,7 @@ impl Audits {
         }
     }
 
-    /// Signs the statements, if the monitor has a key, and remembers the last one.
+    /// Signs the commitments, if the monitor has a key. Stores the last one that was audited for all its maps.
     fn sign(&mut self, host: &Host, collection: &str, right: &[Audited]) -> Result<()> {
         if let Some(key) = self.key.as_ref().filter(|_| !right.is_empty()) {
             self.append(host, &right.iter().map(|it| it.sign(key)).collect::<Result<String>>()?)?;
@@ -165,7 +166,7 @@ impl Audits {
 }
 
 impl Monitor {
-    /// Raises, reports and signs the `findings` about the new statements of a collection.
+    /// Raises alarms, warns or signs, according to the `findings` about the new commitments of a collection.
     pub(super) fn note_audit(&mut self, collection: &str, findings: &[Finding]) -> Result<()> {
         let mut right = Vec::new();
         let mut wrong = Vec::new();
@@ -220,7 +221,7 @@ impl Monitor {
         Ok(())
     }
 
-    /// Says once that the statements of a collection are not audited.
+    /// Warns once that the commitments of a collection are not audited.
     pub(super) fn note_unaudited(&mut self, collection: String) {
         let text = format!(
             "{collection}: its statements are not audited, so its proven results can be incomplete; an audit needs --copy"

@@ -1,4 +1,5 @@
-//! The checkpoints of the files that an auditor has checked, in the subfolder `checked`. Each has a file of its own, so a check needs no lock.
+//! The checkpoints of the proof files that an auditor has checked, in the subfolder `checked`. Each has a file of its
+//! own, so a check needs no lock.
 
 #![allow(clippy::disallowed_methods, reason = "the folder of an auditor, not of a database")]
 
@@ -41,7 +42,7 @@ impl AuditorFolder {
         Ok(())
     }
 
-    /// Reports each file that has continued the verified history in another way than the database has since.
+    /// Reports each checked file whose checkpoint contradicts the verified history of the database.
     pub(super) fn assess_checked(&self, verdict: &mut Assessment) -> Result<()> {
         for KeptCheckpoint { checkpoint, .. } in self.checked()? {
             if self.has_had(&checkpoint)? == Some(false) {
@@ -73,7 +74,8 @@ impl AuditorFolder {
     }
 }
 
-/// Whether a line of a note has one of BlockDB's own names. The origin of a log has more parts.
+/// Whether a signature line of a note is an extension of BlockDB, named `blockdb/NAME`. The origin of a log has more
+/// parts.
 fn is_carrier(line: &str) -> bool {
     let name = line.strip_prefix("\u{2014} blockdb/").and_then(|rest| rest.split(' ').next());
     name.is_some_and(|name| !name.contains('/'))

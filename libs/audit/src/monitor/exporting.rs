@@ -1,4 +1,4 @@
-//! The auditor's file for a reader without the folder.
+//! Exports an auditor's keys and verified history as one file, for a reader without the auditor's folder.
 
 use blockdb::Result;
 use blockdb::proof::LogName;
@@ -6,7 +6,8 @@ use blockdb::proof::LogName;
 use super::roots::Roots;
 use super::{AuditorFolder, memory};
 
-/// The earlier states in a file. They take about 5 MB, so that it still fits into a mail or a request.
+/// Limit of the earlier log states (size and root) in an export. They take about 5 MB, so the file still fits into a
+/// mail or a request.
 const STATES_MAX: u64 = 100_000;
 
 /// The result of [`AuditorFolder::export`].
@@ -15,13 +16,14 @@ const STATES_MAX: u64 = 100_000;
 pub struct Exported {
     /// The content of the file.
     pub text: String,
-    /// The collections whose oldest states it leaves out. A file of such a state fits only if the folder has checked it.
+    /// The collections whose oldest states are omitted. The export accepts a proof of such a state only if the auditor
+    /// has checked this proof before.
     pub shortened: Vec<String>,
 }
 
 impl AuditorFolder {
-    /// [`AuditorFolder::file`] with the earlier states of the verified history and of the checked files, so that files of these states
-    /// stay proven with it.
+    /// [`AuditorFolder::trusted_keys`] with the earlier states of the verified history and of the checked files, so
+    /// that proofs of these states stay valid with it.
     pub fn export(&self) -> Result<Exported> {
         let mut keys = self.file()?;
         self.add_checked(&mut keys)?;

@@ -1,4 +1,5 @@
-//! The one folder of an auditor. Rounds of the monitor write it, and checks of received files read it.
+//! The folder with all that an auditor trusts and has verified. Rounds of the monitor write it, and checks of received
+//! files read it.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
@@ -117,7 +118,8 @@ impl AuditorFolder {
     /// Accepts the restores, drops and broken rules that the last verdict has reported, and closes its alarms. Returns a sentence about
     /// each. A log that still contradicts itself raises its alarm again.
     ///
-    /// `named` is the origin of a further replacing log, which a refused file has shown. An older copy is `precondition_failed`.
+    /// `new_origin` names a further replacing log, which a refused file has shown. Fails with `precondition_failed` if
+    /// the database was rolled back to an older copy.
     pub fn accept(&mut self, named: Option<&str>) -> Result<Vec<String>> {
         let mut memory = Memory::open(&self.path, Host::real().clock)?;
         if let Some(current) = Settings::read(&self.path)? {
@@ -169,7 +171,8 @@ impl AuditorFolder {
         Ok(sentences)
     }
 
-    /// Compares a checkpoint with the roots of its log, or with those of the log that has replaced it.
+    /// Whether the verified history contains `checkpoint`, in its own log or in the log that has replaced it. `None`
+    /// if this is unknown.
     pub(super) fn has_had(&self, checkpoint: &Checkpoint) -> Result<Option<bool>> {
         if let Some(known) = Roots::open(&self.path, &checkpoint.origin)?.has_had(checkpoint)? {
             return Ok(Some(known));

@@ -11,10 +11,10 @@ use super::state::{State, VERSION};
 
 const STATE: &str = "monitor.json";
 
-/// The folder of the monitor.
+/// The state of a monitor, with the lock of its folder. Changes are durable only after `save`.
 pub struct Memory {
     pub host: Host,
-    /// The clock of the options. That of `host` measures the pace of the server.
+    /// The wall clock of the options. The clock of `host` is used for timeouts.
     clock: Arc<dyn Clock>,
     path: PathBuf,
     pub state: State,

@@ -19,7 +19,7 @@ pub struct MonitorOptions {
     pub keys: VerifierKeys,
     /// The number of witnesses that must have signed, if that is more than the keys require.
     pub witnesses_min: usize,
-    /// The folder with the memory of the monitor. It is created if it is missing.
+    /// The folder with the state of the monitor. It is created if it is missing.
     pub folder: PathBuf,
     /// The token and the certificate authority. The token needs the permissions `read` and `prove`, and `audit` for a copy.
     /// The monitor sets the verifier keys and the state file.

@@ -1,4 +1,5 @@
-//! How long a round may wait for the server. A server that sends its answers ever more slowly must not delay the alarms.
+//! The deadline of a round, which only progress extends. So a server cannot delay alarms by responding ever more
+//! slowly.
 
 /// Time that a server may take without sending anything.
 const SILENCE_MAX_US: u64 = 180_000_000;
@@ -18,12 +19,12 @@ impl Pace {
         Pace { until_us: now_us + SILENCE_MAX_US }
     }
 
-    /// Notes that `bytes` of leaves were verified.
+    /// Extends the deadline after `bytes` of leaves were verified.
     pub fn note_leaves(&mut self, bytes: u64, now_us: u64) {
         self.extend(bytes.saturating_mul(BYTE_US), now_us);
     }
 
-    /// Notes that a log was verified.
+    /// Extends the deadline after a log was signed or verified.
     pub fn note_log(&mut self, now_us: u64) {
         self.extend(CHECKPOINT_US, now_us);
     }

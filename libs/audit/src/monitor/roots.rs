@@ -31,7 +31,7 @@ struct Stored {
 /// The roots of one log.
 pub struct Roots {
     host: Host,
-    /// Of both files, without the extension.
+    /// The path of both files, without the extension.
     path: PathBuf,
     entries: u64,
     tree: Frontier,
@@ -92,7 +92,7 @@ impl Roots {
         }
     }
 
-    /// Stores the new roots durably. `signed` is a verified checkpoint of the log.
+    /// Stores the new roots durably. `checkpoint` is a verified checkpoint of the log.
     #[allow(clippy::disallowed_methods, reason = "the folder of an auditor, not of a database")]
     pub fn store(&mut self, signed: &Checkpoint) -> Result<()> {
         let path = self.path.with_extension("roots");

@@ -1,5 +1,5 @@
-//! One round of a monitor: runs the [`Checker`] with the memory of the folder. It runs on a thread of its own and reports by messages,
-//! because a server can delay its answers for ever.
+//! One round of a monitor: runs the [`Checker`] from the state in the folder. It runs on its own thread and sends
+//! events to the monitor, because a server can delay its responses for ever.
 
 mod copying;
 mod explaining;
@@ -20,10 +20,10 @@ use blockdb::{
 use self::remembering::Following;
 use super::MonitorOptions;
 
-/// A message of a round.
+/// An event that the thread of a round sends to the monitor.
 #[derive(Debug)]
 pub enum Found {
-    /// The server has answered the request of a checkpoint.
+    /// The server has responded to the request for a checkpoint.
     Signed,
     /// The server also signs with a newer key than the trusted ones. `line` is that key, as the operator knows it.
     NewerKey { line: String },
@@ -35,45 +35,45 @@ pub enum Found {
     Missing { origin: String },
     /// A witness has signed a log at this time.
     Witnessed { time_us: i64 },
-    /// The server has sent leaves with this number of bytes, and they are right.
+    /// This many bytes of leaves were received and verified.
     Progress { bytes: u64 },
     /// The first `size` leaves of a log are verified. `is_newest` if its checkpoint has no more.
     Verified { collection: String, origin: String, size: u64, is_newest: bool },
     /// The newest state of a collection could not be verified.
     Failed { collection: String, error: Error },
-    /// Why the server can hide collections.
+    /// The list of collections cannot be verified, so the server could hide some. The text is the reason.
     Limited(&'static str),
     /// The server has listed its collections, of which `watches` are new. Others were created after `time_us`.
     Listed { watches: Watches, time_us: i64 },
-    /// New leaves were compared with the rules.
+    /// The erasures and drops in new leaves were checked against the retention rules and legal holds.
     Judged(Judged),
-    /// The copy has begun to keep removed documents, which its state of this time has.
+    /// The copy has begun to retain removed documents. A restore of it at the time `state` has them.
     Kept { copy: PathBuf, state: Timestamp },
     /// The copy keeps the audit log from before a restore, instead of the new one.
     KeptAuditLog,
-    /// The audit of the statements of a collection has made progress.
+    /// The audit of the map commitments of a collection has made progress.
     Auditing,
-    /// The new statements of a collection were audited.
+    /// The new map commitments of a collection were audited.
     Audited { collection: String, findings: Vec<Finding> },
-    /// A log has statements, and without a copy they cannot be audited.
+    /// A log has map commitments, which cannot be audited without a copy.
     Unaudited { collection: String },
     /// The copy contains everything that was verified.
     Copied(BackupReport),
-    /// So many of all leaves were read for the report.
+    /// The progress of a full verification, in leaves.
     Read { done: u64, total: u64 },
-    /// The report on all leaves.
+    /// The report of a full verification.
     Reported(Box<VerifyReport>),
     /// The end of the round, with the error if the server could not be asked.
     Ended(Result<()>),
 }
 
-/// The task of a round.
+/// The input of a round: the options, and a copy of the monitor's state.
 pub struct Task {
     /// With the verifier keys and the state file.
     pub options: MonitorOptions,
     /// Whether the folder is that of an auditor. The round then also follows the reserved logs, and keeps the roots of all.
     pub is_of_auditor: bool,
-    /// The options of a round that also reads the remembered leaves, and reports on all.
+    /// The options of a full verification, which also reads the leaves that earlier rounds have verified.
     pub whole: Option<VerifyOptions>,
     /// The number of verified leaves of each log, by origin.
     pub sizes: BTreeMap<String, u64>,
@@ -84,19 +84,21 @@ pub struct Task {
     pub watches: Watches,
     /// The time for which the copy keeps all removed documents.
     pub delay_us: i64,
-    /// The time of the last [`Found::Listed`].
+    /// The time of the last [`RoundEvent::CollectionsListed`].
     pub listed_us: i64,
     /// When the round has begun.
     pub begun_us: i64,
 }
 
-/// A round in progress.
+/// The working state of a round. Only the thread of the round uses it.
 struct Running<'a> {
     task: &'a Task,
     db: Db,
+    /// The monitor's backup of the verified data, if it keeps one.
     copy: Option<Mirror>,
     /// Why the copy was not opened, or was closed without a change.
     copy_failure: Option<Error>,
+    /// Checks erasures and drops against the retention rules and legal holds.
     judge: Judge,
     /// The ids of the collections that the server has listed, by name.
     listed: BTreeMap<String, CollectionId>,
@@ -104,7 +106,7 @@ struct Running<'a> {
     kept: Vec<String>,
     /// The reserved logs that the witnesses should sign.
     reserved: Vec<SignedLog>,
-    /// It begins when all checkpoints are signed.
+    /// The wait for witnesses, which all logs share. It begins when all checkpoints are signed.
     wait: Option<WitnessWait>,
     has_newer_key: bool,
     /// The log that is being read.
@@ -115,7 +117,7 @@ struct Running<'a> {
 impl Task {
     /// Runs the round. It ends early when the receiver of its messages is gone.
     pub fn run(&self, found: &Sender<Found>) {
-        // The monitor may have given up this round.
+        // The monitor may have abandoned this round.
         let _ = found.send(Found::Ended(self.check(found)));
     }
 
@@ -141,7 +143,7 @@ impl Task {
         };
         match &self.whole {
             Some(options) => {
-                // The next other message notices that the round was given up.
+                // If the round was abandoned, sending the next event of another kind fails and ends it.
                 let progress = |done, total| drop(found.send(Found::Read { done, total }));
                 let whole = Checker::verify(&db, options, Some(&mut running), &progress)?;
                 running.report(Found::Reported(Box::new(whole)))?;
@@ -163,7 +165,7 @@ impl Running<'_> {
         self.task.options.ignore.iter().any(|it| it == name)
     }
 
-    /// Whether the folder remembers the collection `name`. Others are only read for the copy.
+    /// Whether the monitor tracks the collection `name` in its state. Others are only read for the copy.
     fn is_followed(&self, name: &str) -> bool {
         self.listed.contains_key(name)
             && !self.is_ignored(name)

@@ -46,7 +46,7 @@ impl Address {
     }
 }
 
-/// Events that only the auditor can call lawful.
+/// Restores, drops and warnings that only the auditor can accept as legitimate.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Events {
     /// The origins of logs that do not continue the verified ones of their names.

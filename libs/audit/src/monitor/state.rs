@@ -1,5 +1,5 @@
-//! The state of a monitor: the verified size of each log, current failures, and alarms until they are settled. Decisions
-//! are functions of this state and a time. The driver in `monitor.rs` does all I/O.
+//! The state of a monitor: the verified size of each log, current failures, and unresolved alarms. Decisions are
+//! functions of this state and a time. The driver in `monitor.rs` does all I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ pub const SERVER: &str = "the server";
 pub const OLDER_COPY: &str = "the database is an older copy, which lacks entries that you have verified; the operator must bring the newer data back";
 /// The version of the state file.
 pub const VERSION: u32 = 1;
-/// Limit of [`Log::unchecked`].
+/// Limit of [`MonitoredLog::unchecked`].
 const UNCHECKED_MAX: usize = 1000;
 
 /// The contents of the state file.
@@ -26,11 +26,13 @@ pub struct State {
     next_alarm: u64,
     /// All verified logs, by origin.
     pub logs: BTreeMap<String, Log>,
-    /// Current failures, by subject: an origin, the name of a collection that was never verified, or [`SERVER`].
+    /// Current failures, by subject: an origin, the name of a collection that was never verified, or
+    /// [`SERVER_SUBJECT`].
     failures: BTreeMap<String, Failure>,
     /// Alarms that are open or not delivered.
     pub alarms: Vec<Alarm>,
-    /// The rules and the waiting removals. If a collection is missing here, its log is read again.
+    /// For each collection, its retention rules and the removals that the copy has not applied yet. If a collection is
+    /// missing here, its log is read again.
     #[serde(default)]
     pub watches: Watches,
     /// The last delay of erasures that the owner has set.
@@ -47,7 +49,7 @@ pub struct Log {
     pub collection: String,
     /// All leaves before this one were verified.
     pub size: u64,
-    /// The positions of the newest statements that could not be audited.
+    /// The sequence numbers of the newest map commitments that could not be audited.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unchecked: Vec<u64>,
 }
@@ -68,9 +70,10 @@ pub enum Kind {
     Retention,
     /// Something could not be verified for too long. Open until it is verified again.
     Absence,
-    /// Statements could not be audited. It is only reported: an erasure soon after a statement causes it.
+    /// Map commitments could not be audited. This is only reported, because an erasure soon after a commitment causes
+    /// it.
     Unchecked,
-    /// The delay of a lawful removal has begun. It is only reported.
+    /// The delay of a permitted removal has begun. This is only reported.
     Erasure,
 }
 
@@ -141,7 +144,8 @@ impl State {
         self.logs.contains_key(origin) && !self.failures.contains_key(origin)
     }
 
-    /// Stores that the statements at `seqs` could not be audited. The webhook gets a message, but no alarm stays open.
+    /// Records that the map commitments at `seqs` could not be audited. The webhook gets a message, but no alarm stays
+    /// open.
     pub fn note_unchecked(&mut self, collection: &str, seqs: &[u64], why: String, now_us: i64) {
         let subject = self.subject_of(collection);
         if let Some(Log { unchecked, .. }) = self.logs.get_mut(&subject) {
@@ -195,8 +199,8 @@ impl State {
         self.raise(Kind::Contradiction, subject, why, now_us)
     }
 
-    /// Ends a round at the time `now_us`. `answered` is the error if the server could not be asked. Logs and collections in
-    /// `ignored` are not expected. Returns the new alarms.
+    /// Ends a round at the time `now_us`. `server_result` is an error if the server could not be queried. Logs and
+    /// collections in `ignored` are not expected. Returns the new alarms.
     pub fn conclude(
         &mut self,
         round: Round,
@@ -212,6 +216,7 @@ impl State {
         }
         let has_answered = !failed.contains_key(SERVER);
         let is_ignored = |subject: &str| is_ignored(&self.logs, ignored, subject);
+        // Remove the failures that are over.
         self.failures.retain(|subject, _| match subject.as_str() {
             SERVER => !has_answered,
             // A collection that was never verified can disappear.
@@ -220,6 +225,7 @@ impl State {
                 !verified.contains(subject) && !is_ignored(subject) && (is_known || !has_answered)
             }
         });
+        // Add the failures of this round. An ongoing one keeps its start time.
         let mut contradictions = Vec::new();
         for (subject, error) in failed {
             if is_ignored(&subject) {
@@ -234,6 +240,7 @@ impl State {
                 .and_modify(|failure| failure.why.clone_from(&why))
                 .or_insert(Failure { since_us: now_us, why });
         }
+        // Close the absence alarms whose failure is over, and raise the new alarms.
         let failures = &self.failures;
         for alarm in &mut self.alarms {
             alarm.is_open &= alarm.kind != Kind::Absence || failures.contains_key(&alarm.subject);
@@ -244,7 +251,7 @@ impl State {
         let absences: Vec<_> = self.failures.iter().filter(overdue).collect();
         let absences: Vec<_> = absences
             .into_iter()
-            // While the server does not answer, its own alarm is enough.
+            // While the server does not respond, its own alarm is enough.
             .filter(|(subject, _)| has_answered || *subject == SERVER)
             .map(|(subject, failure)| (subject.clone(), failure.why.clone()))
             .collect();
@@ -257,7 +264,7 @@ impl State {
         raised
     }
 
-    /// Adds failures for the known logs that a server which has answered did not show.
+    /// Adds a failure for each known log that a reachable server has not shown.
     fn note_missing(&self, verified: &BTreeSet<String>, failed: &mut BTreeMap<String, Error>) {
         for (origin, log) in &self.logs {
             if verified.contains(origin) || failed.contains_key(origin) {
@@ -317,7 +324,7 @@ impl State {
         self.alarms.retain(|alarm| alarm.is_open || alarm.is_due);
     }
 
-    /// Adds all that [`State::complaint`] chooses from.
+    /// Adds all open alarms and failures to `assessment`.
     pub fn assess(&self, assessment: &mut Assessment) {
         let open = || self.alarms.iter().filter(|alarm| alarm.is_open);
         for Alarm { kind, subject, detail, since, .. } in open() {

@@ -1,4 +1,4 @@
-//! What a monitor does with judged removals, and the verdict that its rounds add up to.
+//! Builds the verdict of a round. Turns checked erasures and drops into log lines, findings and alarms.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ impl Monitor {
     /// Returns the worst open problem, or `None` if everything is verified and all alarms are delivered.
     ///
     /// - `integrity_violation`: a log contradicts itself or its signatures, or a removal has broken a rule;
-    /// - `not_found`: the server or a log is missing for longer than the patience;
+    /// - `not_found`: the server or a log is missing for longer than the option `patience`;
     /// - `unavailable`: something could not be verified yet, or the webhook has not received all alarms;
     /// - `unverified`: the last round could not check a statement or an erasure, or it was stopped.
     pub fn complaint(&self) -> Option<Error> {
@@ -101,7 +101,8 @@ impl Monitor {
         Ok(())
     }
 
-    /// Stores, logs and raises the result for some leaves.
+    /// Stores the result of checking erasures and drops, logs them, and raises an alarm for each collection with a
+    /// broken rule.
     pub(super) fn note_judged(&mut self, Judged { watches, events }: Judged) -> Result<()> {
         self.memory.state.watches.extend(watches);
         let mut raised = Vec::new();

@@ -1,4 +1,5 @@
-//! `verify` for an auditor with a folder: a round of the monitor that also reads the remembered records again, and reports on all.
+//! `verify` for an auditor with a folder: a round of the monitor that also reads the leaves of earlier rounds again,
+//! and reports on all.
 
 use blockdb::proof::{Assessment, Requirement, Standing};
 use blockdb::{Code, Db, Error, Result, VerifyOptions, VerifyReport};
@@ -10,7 +11,7 @@ use super::{AuditorFolder, Monitor, MonitorOptions, Purpose, memory};
 /// Gets the number of leaves that were read, and the total.
 type Progress<'a> = &'a (dyn Fn(u64, u64) + Sync);
 
-/// What `verify` adds to a round.
+/// The options, the progress callback and the result of a round that verifies all leaves.
 pub(super) struct Whole<'a> {
     pub options: VerifyOptions,
     pub progress: Progress<'a>,
@@ -18,7 +19,8 @@ pub(super) struct Whole<'a> {
 }
 
 impl Whole<'_> {
-    /// Notes the error that has ended the round, and returns what the folder remembers of it. Fails if only an argument was wrong.
+    /// Records the error that has ended the round, and returns a copy for the monitor's state. Fails if only an
+    /// argument was wrong.
     pub fn note_failure(&mut self, error: Error) -> Result<Error> {
         if matches!(error.code(), Code::InvalidArgument | Code::CollectionNotFound) {
             return Err(error);
@@ -30,8 +32,9 @@ impl Whole<'_> {
 }
 
 impl AuditorFolder {
-    /// Verifies the database of `monitor`, and remembers its state. The keys in `options` are not used. While another monitor has the
-    /// folder, the database is compared with it, and nothing is remembered. Also returns the database.
+    /// Verifies the database of `monitor_options`, and stores its state in the folder. The keys in `options` are not
+    /// used. If another monitor has locked the folder, the database is only compared with it. Also returns the
+    /// database.
     pub fn verify(
         &self,
         monitor: MonitorOptions,
@@ -66,6 +69,7 @@ impl AuditorFolder {
             _ => error,
         })?;
 
+        // Merge the findings of the report into the verdict of the round.
         let mut settings = own
             .as_ref()
             .and_then(|it| it.settings.clone())
@@ -76,7 +80,7 @@ impl AuditorFolder {
             settings.store(&self.path)?;
         }
         for found in std::mem::take(&mut report.assessment.requirements) {
-            // The round says what is remembered.
+            // The verdict of the round already describes the history.
             let is_of_round = found.topic == "history"
                 && own.is_some()
                 && options.against.is_none()
@@ -108,7 +112,7 @@ impl AuditorFolder {
             own.only_round(None, &stop)?;
             return self.compare(monitor, options, false, progress);
         }
-        // The memory requires the witnesses and the checkpoints.
+        // The round itself checks the witnesses and the stored checkpoints.
         let mut keys = own.options.keys.without_requirements().into_owned();
         keys.remove_witnesses();
         let mut whole = Whole {
@@ -144,7 +148,7 @@ impl AuditorFolder {
     }
 }
 
-/// Whether `known` says what the report has `found`. An alarm puts its time between the name and the sentence.
+/// Whether `existing` already states `finding`. An alarm puts its time between the name and the sentence.
 fn repeats(known: &Requirement, found: &Requirement) -> bool {
     let sentence = found.text.split_once(": ").map_or(&*found.text, |(_, it)| it);
     known.text == found.text

@@ -26,13 +26,14 @@ impl Webhook {
         Ok(Webhook { url, timeout })
     }
 
-    /// Sends a message with the HTTP method POST. Returns `unavailable` unless the answer has a status from 200 to 299.
+    /// Sends a message with the HTTP method POST. Returns `unavailable` unless the response has a status from 200 to
+    /// 299.
     pub fn post(&self, json: String) -> Result<()> {
         // A connection belongs to the runtime of one message, so it is not kept.
         let sender = Sender::new(self.timeout)?.with_authorization(basic_credentials(&self.url));
         let failed = |why: String| Error::new(Code::Unavailable, format!("the webhook: {why}"));
         let exchange = || async move {
-            // Only the status of the answer matters.
+            // Only the status of the response matters.
             sender.exchange(&self.url, "application/json", json.into(), 0).await.map_err(failed)
         };
         match block_on(exchange)? {

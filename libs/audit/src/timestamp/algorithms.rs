@@ -32,7 +32,7 @@ macro_rules! curve {
     };
 }
 
-/// Signed bytes of a certificate as the verifier of paths gets them, and as they were signed.
+/// The to-be-signed part of a certificate that was patched, so that webpki accepts it.
 pub type Original = (Vec<u8>, Vec<u8>);
 
 /// One kind of key with one kind of signature.
@@ -50,7 +50,7 @@ enum Verifier {
     Ecdsa(Curve, &'static digest::Algorithm),
 }
 
-/// All supported algorithms. They verify the second part of each of `originals` in place of the first.
+/// All supported algorithms. For a message in `patches`, they verify the original bytes instead of the patched ones.
 pub fn supported(originals: &[Original]) -> Vec<Algorithm<'_>> {
     let of_ring = |key, algorithm: &'static dyn SignatureVerificationAlgorithm| {
         let signature = algorithm.signature_alg_id();

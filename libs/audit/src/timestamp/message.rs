@@ -1,4 +1,4 @@
-//! The structure of an answer (RFC 3161 section 2.4.2) and of its token (RFC 5652 section 5).
+//! The structure of a response (RFC 3161 section 2.4.2) and of its token (RFC 5652 section 5).
 //!
 //! Only the parts that a verification needs are decoded. Authorities send sets that are not sorted, certificates that appear
 //! twice, and attribute certificates. The types of the crate `cms` refuse or reorder these.
@@ -61,7 +61,7 @@ fn incomplete() -> Error {
     invalid("it is malformed: a part is missing")
 }
 
-/// Returns the token of an answer. Fails unless the status is 0 (granted) or 1 (granted with modifications).
+/// Returns the token of a response. Fails unless the status is 0 (granted) or 1 (granted with modifications).
 pub fn token_of(answer: &[u8]) -> Result<Vec<u8>> {
     let answer = sequence(answer)?;
     let info = members(*answer.first().ok_or_else(incomplete)?)?;

@@ -8,7 +8,7 @@
 //!                       store: compare with the last checkpoint ─▶ store and sync ─▶ cosignature
 //! ```
 //!
-//! It needs no TLS and no tokens, because requests and answers are signed.
+//! It needs no TLS and no tokens, because requests and responses are signed.
 
 mod key;
 mod logs;
@@ -49,12 +49,12 @@ pub use store::Store;
 
 /// Open connections. Further ones are closed.
 const CONNECTIONS_MAX: usize = 1024;
-/// Time from the end of an answer, or from the beginning of a connection, to the end of the next header.
+/// Time from the end of a response, or from the beginning of a connection, to the end of the next header.
 const IDLE: Duration = Duration::from_secs(60);
-/// Time from the end of a header to the answer.
+/// Time from the end of a header to the response.
 const REQUEST: Duration = Duration::from_secs(30);
-/// Time after which a connection is closed, with its current request answered. A client that does not read its answers
-/// would otherwise hold it for ever.
+/// Time after which a connection is closed, once its current request is complete. A client that does not read its
+/// responses would otherwise hold it for ever.
 const CONNECTION: Duration = Duration::from_secs(600);
 /// Pause after a failed accept, for example because the process has no free file descriptors.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
@@ -68,7 +68,7 @@ pub struct WitnessOptions {
     pub dir: PathBuf,
     /// The name of a new witness, a URL without the scheme, such as `witness.example.com`.
     pub name: Option<String>,
-    /// The file with the accepted logs. [`Logs::parse`] reads it.
+    /// The file with the accepted logs. [`AcceptedLogs::parse`] reads it.
     pub logs: String,
     /// Address and port to listen on.
     pub listen: String,
@@ -219,7 +219,7 @@ async fn serve(stream: TcpStream, router: Router) {
         Ok(ended) => ended,
         Err(_) => {
             connection.as_mut().graceful_shutdown();
-            // A client that does not read its answer is disconnected.
+            // A client that does not read its response is disconnected.
             timeout(REQUEST, connection).await.unwrap_or(Ok(()))
         }
     };

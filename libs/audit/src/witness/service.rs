@@ -77,7 +77,7 @@ async fn checkpoint(State(service): State<Arc<Service>>, Path(hash): Path<String
     }
 }
 
-/// Runs `act` on a thread that may wait for the disk. It is completed if the client disconnects.
+/// Runs `task` on a thread that may wait for the disk. It completes even if the client disconnects.
 async fn blocking<T: Send + 'static>(
     act: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
@@ -85,7 +85,7 @@ async fn blocking<T: Send + 'static>(
     ended.unwrap_or_else(|_| Err(Error::new(Code::Internal, "the request ended in a panic")))
 }
 
-/// The answer if the state cannot be read or stored. Only the log names files.
+/// The response if the state cannot be read or stored. File names go only to the log, and not to the client.
 fn failed(error: &Error) -> Response {
     tracing::error!(%error, "a request failed; nothing was signed");
     (StatusCode::INTERNAL_SERVER_ERROR, "the witness cannot respond now\n").into_response()

@@ -10,7 +10,7 @@
 //!
 //! A checkpoint is durable before its cosignature leaves the witness. So after a crash the witness never signs another
 //! tree of the same size, and none that does not continue the last one. That also holds for a later log of the same name
-//! (`names.rs`).
+//! (`lineage.rs`).
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -31,7 +31,7 @@ use super::names::Names;
 
 /// Logs that a witness remembers. The owner of a key can create any number of logs.
 const LOGS_MAX: usize = 100_000;
-/// Requests for different logs rarely share one of these locks.
+/// Number of locks over which the names of logs are hashed. Requests for different logs rarely share one.
 const TURNS: usize = 64;
 /// The length of a log's hash in hexadecimal.
 const HASH_CHARS: usize = 64;
@@ -40,12 +40,16 @@ const HASH_CHARS: usize = 64;
 #[derive(Debug)]
 pub struct Store {
     host: Host,
+    /// The folder with one checkpoint file for each log. The lock of the log's name guards writes to its file.
     logs: PathBuf,
     key: WitnessKey,
+    /// The public keys of `key`.
     verifiers: [VerifierKey; 2],
     /// Held from the comparison with the last checkpoint of a name until the new one is stored.
     turns: [Mutex<()>; TURNS],
+    /// The number of stored logs. No common lock guards it, so concurrent requests can slightly exceed `LOGS_MAX`.
     count: AtomicUsize,
+    /// The cosigned logs of each name. It has its own mutex, which is taken after the lock of the name.
     names: Names,
     _lock: Box<dyn VfsLock>,
 }
@@ -106,6 +110,7 @@ impl Store {
         let path = self.logs.join(file_name(origin));
         let turn = digest(&SHA256, log.name.as_bytes()).as_ref()[0];
         let _turn = self.turns[usize::from(turn) % TURNS].lock();
+        // Compare with the last checkpoint of this log, or with that of its predecessor if the log is new.
         let held = self.held(&path)?;
         let earlier = match logs.of_database(origin).map(|keys| self.names.predecessor(log, keys)) {
             Some(Err(error)) => {
@@ -128,6 +133,7 @@ impl Store {
                 LOGS_MAX as u64,
             ));
         }
+        // Sign, and make the checkpoint durable before the signature is returned.
         let time_s = u64::try_from(self.host.clock.wall_us() / 1_000_000).unwrap_or_default();
         let lines = self.key.cosign(submission.note.text(), time_s)?;
         let mut note = submission.note.clone();
@@ -200,7 +206,8 @@ impl Store {
             return Err(Refusal::Inconsistent(error));
         }
         if is_fork || is_contradiction {
-            // Anyone can send a genuine checkpoint with a wrong path. Such pairs must not take the places of forks.
+            // Anyone can send a genuine checkpoint with a wrong path. Forks get their own files, so that such pairs
+            // cannot displace their evidence.
             let file = if is_fork { path.with_extension("fork") } else { path.to_owned() };
             self.accuse(&file, last, submission, "the log does not continue its last checkpoint");
         } else if is_smaller {

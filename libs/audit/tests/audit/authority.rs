@@ -93,6 +93,7 @@ impl Tsa {
         Tsa(folder)
     }
 
+    /// An authority whose certificates are valid.
     pub fn sound() -> Self {
         Tsa::new("20200101000000Z", "20991231235959Z")
     }
@@ -105,7 +106,8 @@ impl Tsa {
         Authority::from_pem(&std::fs::read(self.0.path().join(file)).unwrap()).unwrap()
     }
 
-    /// Changes the signed content of an answer, and signs it again with these options of `openssl cms`. Returns the token.
+    /// Changes the signed content of a response, and signs it again with these options of `openssl cms`. Returns the
+    /// token.
     pub fn sign_again(
         &self,
         answer: &[u8],
@@ -175,7 +177,7 @@ pub fn listen(answer_to: impl Fn(&[u8]) -> Vec<u8> + Send + 'static) -> String {
     url
 }
 
-/// An answer with this status and this token, which has more than 255 bytes.
+/// A response with this status and this token, which has more than 255 bytes.
 pub fn answer_with(status: u8, token: &[u8]) -> Vec<u8> {
     let length = u16::try_from(token.len() + 5).unwrap().to_be_bytes();
     [&[0x30, 0x82], &length[..], &[0x30, 3, 2, 1, status], token].concat()

@@ -1,4 +1,4 @@
-//! Requests for time stamps, and the verification of the answers.
+//! Requests for time stamps, and the verification of the responses.
 
 use blockdb::{Code, Error};
 use blockdb_audit::timestamp::{Authority, Request};

@@ -75,8 +75,8 @@ impl<R: Read> PeriodReader<R> {
         })
     }
 
-    /// Checks the whole file. It only fails for invalid data, and for another query than the `asked` one. The assessment says whether
-    /// the file is proven.
+    /// Checks the whole file. It only fails for invalid data, and for another query than `required_query`. The
+    /// assessment says whether the file is proven.
     pub fn assess(
         mut self,
         reader: &Reader<'_>,
@@ -172,11 +172,11 @@ impl<R: Read> PeriodReader<R> {
                 Ok(())
             })
         });
-        // A change comes before a missing end, which it can have caused.
+        // Tampering is reported before a missing end, because tampering can make the end look missing.
         added.map_err(|error| error.within(CHANGED)).and(has_more)
     }
 
-    /// Fills the buffer, and adds the place of each frame to `frames`. Returns false at the end of the file.
+    /// Fills the buffer, and adds the byte range of each frame to `frames`. Returns false at the end of the file.
     fn read_frames(&mut self, frames: &mut Vec<Range<usize>>) -> Result<bool> {
         let workers = self.workers.count();
         loop {
@@ -198,7 +198,8 @@ impl<R: Read> PeriodReader<R> {
 
 const CHANGED: &str = "the period file was changed or damaged";
 
-/// Reads the content of the next frame into `buffer` from `start` on, and returns its place. The buffer only grows, so it is rarely zeroed.
+/// Reads the content of the next frame into `buffer` at `start`, and returns its byte range. The buffer only grows, so
+/// it is rarely zeroed.
 fn read_frame(source: &mut impl Read, buffer: &mut Vec<u8>, start: usize) -> Result<Range<usize>> {
     let mut length = [0; 4];
     source.read_exact(&mut length).map_err(unreadable)?;

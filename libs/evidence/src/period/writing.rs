@@ -18,7 +18,7 @@ use super::reading::WORKERS_MAX;
 use crate::collecting::{Evidence, witnesses_of};
 use crate::reader::proofs::fingerprints_of_signers;
 
-/// The size of a piece that the writer aims at. A database cuts one of twice this size.
+/// The size of a piece that the writer aims at. The database truncates a piece at twice this size.
 const PIECE_BYTES: u64 = 1 << 20;
 
 /// A period file whose range and checkpoint are chosen.
@@ -146,7 +146,7 @@ impl PeriodWriter {
                 leaves = ((reached - seqs.start) * PIECE_BYTES / piece.bytes.0.len() as u64)
                     .clamp(1, RUN_LEAVES_MAX as u64);
                 if reached < seqs.end {
-                    // Large documents have cut this piece, so the requested ones do not continue it.
+                    // The database has truncated this piece, so the requests in flight would leave a gap.
                     pipeline.clear();
                     asked.clear();
                     next_seq = reached;

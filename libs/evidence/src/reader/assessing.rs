@@ -11,9 +11,10 @@ use crate::proof::assessment::{Reader, Shown};
 use crate::proof::period::{self, check_period};
 use crate::proof::{self, Assessment, CheckOptions, Receipt, Standing, TlogProof, Verdict};
 
-/// Checks the data of a file. `log` applies to each record. With `asked`, the file must prove that this result is complete.
+/// Checks the data of a file. `log` applies to each record. With `required_query`, the file must prove that it has the
+/// complete result of this query.
 ///
-/// Errors are those of [`examine`] for invalid data. Only the assessment says whether the file is proven.
+/// Errors are those of [`check_proofs`] for invalid data. Only the assessment says whether the file is proven.
 pub fn assess(
     file: &EvidenceFile,
     reader: &Reader<'_>,
@@ -38,7 +39,7 @@ pub fn assess(
     let shown = Shown { proof: file.since.as_ref(), ..largest(&findings) };
     let of_records = findings.records.iter().map(|record| record.witnesses.len()).min();
     let of_result = of_result(&findings.completeness).map(|shown| shown.witnesses.len());
-    // Witnesses sign a new statement some seconds later. The records are proven without it.
+    // Witnesses cosign a new map commitment some seconds later. The records are proven without it.
     let required = log.witnesses_min.max(reader.keys.witnesses_min());
     let is_late =
         of_records.is_some() && asked.is_none() && of_result.is_some_and(|it| it < required);

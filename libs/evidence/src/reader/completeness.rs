@@ -10,14 +10,14 @@ use crate::proof::answer::{AnswerOptions, AnswerVerdict, Form, Head, Pieces, che
 use crate::proof::period::{self, PeriodVerdict};
 use crate::proof::{CheckOptions, Checkpoint, Note, VerifierKeys, compare};
 
-/// Whether the records of a file are all that match a question.
+/// Whether the records of a file are all that match a query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Completeness {
     /// The file has no answer.
     NotClaimed,
     /// Its answer lacks signatures of witnesses, or its last pages. The text says which.
     Unverified(String),
-    /// They are all records of this answer, if the operator's statement is right.
+    /// They are all records of this answer, provided that the operator's map commitment matches the log.
     Stated(Box<AnswerVerdict>),
     /// They are all records of this period. The log itself shows this.
     Period(Box<PeriodVerdict>),
@@ -31,10 +31,10 @@ impl Completeness {
         keys: &VerifierKeys,
         options: CheckOptions<'_>,
     ) -> Result<Completeness> {
-        // An expected key is compared with each record. The question can be any filter that matches them.
+        // An expected key is compared with each record. The query can be any filter that matches them.
         let (completeness, head, shown) =
             match read(answer, keys, CheckOptions { key: None, ..options }) {
-                // Witnesses sign a new statement some seconds later. The records are proven without it.
+                // Witnesses cosign a new map commitment some seconds later. The records are proven without it.
                 Err(error) if error.code() == Code::Unverified => {
                     return Ok(Completeness::Unverified(error.detail().to_owned()));
                 }
@@ -72,7 +72,7 @@ pub fn earlier_position(claim: &crate::proof::answer::Claim) -> Option<u64> {
     claim.earlier_position()
 }
 
-/// Checks an answer or the proof of a period. Also returns its head, and the positions of the records that need receipts.
+/// Checks an answer or the proof of a period.
 fn read(
     answer: &[u8],
     keys: &VerifierKeys,

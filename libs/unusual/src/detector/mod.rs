@@ -1,11 +1,12 @@
-//! Judges each value of one series, and then learns from it. The state has a fixed size of less than 4 KiB.
+//! Detects anomalies in one series: checks each value, and then learns from it. The state has a fixed size of less
+//! than 4 KiB.
 //!
-//! A *slight* finding is a new extreme: of the value, of its mean over the last 48 values, or of the distance between the
-//! last hour and the same hour of the last seven days. The rule for the value is that of the "spatial anomaly" in Numenta's
-//! detector for NAB, with a memory that ends.
+//! A *slight* anomaly is a new extreme: of the value, of its mean over the last 48 values, or of the distance between
+//! the last hour and the same hour of the last seven days. The rule for the value is that of the "spatial anomaly" in
+//! Numenta's detector for NAB, but old extremes expire.
 //!
-//! A *strong* finding is a multiple or a small fraction of all that is ordinary at this time of the day and the week. Slight
-//! findings occur every few days in an ordinary series. So a server with hundreds of series only reports strong ones.
+//! A *strong* anomaly is far above or below the normal range for this time of the day and the week. Slight anomalies
+//! occur every few days in an ordinary series. So a server with hundreds of series only reports strong ones.
 
 mod extremes;
 mod floats;
@@ -69,9 +70,9 @@ pub struct Finding {
     pub from_s: i64,
     /// The end of the period.
     pub to_s: i64,
-    /// The number of events in the period, or the mean of a level.
+    /// The number of events in the period, or the mean of a gauge.
     pub seen: f64,
-    /// The same for this time in earlier weeks or days.
+    /// The typical value for this time in earlier weeks or days.
     pub usual: f64,
     /// Whether it is strong. Only the first value of an episode has a slight finding, but each can have a strong one.
     pub is_strong: bool,
@@ -113,7 +114,7 @@ pub struct Detector {
     /// The newest values with their times, the oldest first.
     recent: VecDeque<(i64, f32)>,
     hours: Hours,
-    /// Of the value, of the long mean, and of the distance from the daily range.
+    /// The extremes of the value, of the long mean, and of the distance from the daily range.
     extremes: [Extremes; 3],
     /// The highest burst of each day, the day of the newest value first.
     bursts: [f32; BURST_DAYS],
@@ -140,8 +141,8 @@ impl Detector {
         }
     }
 
-    /// Judges and learns the value of the step that begins at `at_s`. Steps that were not observed are left out, and do not
-    /// count as silence. So are values that are not finite.
+    /// Checks and learns the value of the step that begins at `at_s`. Steps that were not observed, and values that
+    /// are not finite, are skipped. They do not count as zero.
     ///
     /// A time before the previous one counts as the previous one. If it is more than a day earlier, a clock was wrong, and
     /// learning begins again.
@@ -275,7 +276,7 @@ impl Detector {
         bounds.knows_week && self.newest_s() - self.begun_s >= LEARNING_DAYS * DAY_S
     }
 
-    /// The finding for `span`. `known` is the usual mean if no earlier day is known at this time.
+    /// The anomaly for `span`. `fallback_baseline` is used if no earlier day has a value at this time.
     fn describe(&self, span: Span, known: f32) -> Finding {
         let Span { from_s, mean } = span;
         let (to_s, steps) = match self.quantity {

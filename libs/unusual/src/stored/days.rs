@@ -19,7 +19,8 @@ fn median(mut counts: Vec<u64>) -> Option<u64> {
 }
 
 impl Series {
-    /// Adds the rises on unusual days to `found`. Each replaces the rises that it overlaps, unless one of them covers it.
+    /// Adds the rises on unusual days to `episodes`. Each replaces the rises that it overlaps, unless one of them
+    /// covers it.
     pub(super) fn add_unusual_days(&self, replay: Replay, found: &mut Vec<Growing>) {
         let days = replay.first.div_euclid(24)..=replay.last.div_euclid(24);
         let hours = || self.counts.range(replay.first..=replay.last).map(|(at, it)| (*at, *it));

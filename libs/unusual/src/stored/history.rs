@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::{LEARNING_HOURS, MEMORY_HOURS};
 
-/// After a gap of two days, only so many records are strays.
+/// At most this many records beyond a gap of two days count as outliers.
 const LONE_MAX: u64 = 3;
 const LONE_HOURS: i64 = 2 * 24;
 const YEAR_HOURS: i64 = 365 * 24;
@@ -23,8 +23,8 @@ impl History {
         Some(History { oldest: *counts.keys().next()?, newest: *counts.keys().next_back()? })
     }
 
-    /// The history without strays. The longer a gap is, the more records beyond it are strays. Newer ones need a longer gap,
-    /// because a source can return after a silence.
+    /// The covered hours without outliers. The longer a gap is, the more records beyond it can be outliers. At the new
+    /// end, the gap must be longer, because a source can return after a pause.
     pub fn without_strays(counts: &BTreeMap<i64, u64>) -> Option<History> {
         let total: u64 = counts.values().sum();
         let strays_max = |long: i64| {
@@ -43,7 +43,7 @@ impl History {
     }
 }
 
-/// The hour after the last gap that has at most `strays_max` of its length as records before it.
+/// Returns the hour after the last gap that has only outliers before it: at most `outliers_max(gap)` records.
 fn first_after_strays(
     mut hours: impl Iterator<Item = (i64, u64)>,
     strays_max: impl Fn(i64) -> u64,

@@ -26,14 +26,14 @@ const MEMORY_HOURS: i64 = 5 * 7 * 24;
 const REPLAYED_HOURS_MAX: u64 = 5_000_000;
 /// The hours of one group: about 57 years.
 const HOURS_MAX: u64 = 500_000;
-/// A rise lasts while an hour has this multiple of the usual records, and of two.
+/// A rise lasts while an hour has more than this multiple of its baseline. A baseline below 2 counts as 2.
 const RISE_MULTIPLE: f64 = 5.0;
 /// A drop lasts while an hour has at most this share of the usual records.
 const DROP_SHARE: f64 = 0.1;
 /// The hours by which usual records may be late.
 const LATE_HOURS: i64 = 2;
 
-/// The records to judge.
+/// The records and the period in which anomalies are searched.
 #[derive(Clone, Debug, Default)]
 pub struct Question {
     /// The records and their groups. Only `filter`, `by`, `time`, `all_revisions` and the moment may be set.
@@ -62,7 +62,7 @@ pub struct Episode {
     pub is_strong: bool,
 }
 
-/// The answer to a [`Question`].
+/// The result of an [`AnomalyQuery`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Judgement {
     /// The hours from the collection's first record to the end.
@@ -123,7 +123,7 @@ fn start_of(hour: i64) -> Timestamp {
     Timestamp::from_micros(hour * HOUR_S * SECOND_US)
 }
 
-/// Judges the records of `collection`. Fails like `aggregate`, and with `too_large` if the history is too long.
+/// Finds the unusual hours of `collection`. Fails like `aggregate`, and with `too_large` if the history is too long.
 pub fn judge(collection: &Collection, question: &Question) -> Result<Judgement> {
     let (all, untimed, left_out) = count(collection, question.records.clone(), question.since)?;
     let Some(History { oldest, newest }) = history(collection, question, &all)? else {
@@ -162,6 +162,7 @@ pub fn judge(collection: &Collection, question: &Question) -> Result<Judgement> 
         );
         return Err(Error::new(Code::TooLarge, detail));
     }
+    // Run the detector on the busiest groups. For the others, only whole days are compared.
     let counts =
         |series: &Series| Vec::from_iter(series.counts.range(replay.first..=last).map(|it| *it.1));
     let large = all.iter().filter(|series| counts(series).iter().sum::<u64>() >= RECORDS_MIN);
@@ -178,7 +179,8 @@ pub fn judge(collection: &Collection, question: &Question) -> Result<Judgement> 
     Ok(judgement)
 }
 
-/// The hours that the collection covers. `matching` alone would hide a source that began late or has stopped.
+/// The hours that the collection covers. The `matching` records alone would hide a source that began late or has
+/// stopped.
 fn history(
     collection: &Collection,
     question: &Question,
@@ -206,7 +208,7 @@ fn history(
     })
 }
 
-/// Returns the series of each group, the number of records without a time, and what the query has left out.
+/// Counts the records of each group per hour.
 fn count(
     collection: &Collection,
     records: Aggregate,
@@ -256,7 +258,7 @@ impl Series {
         let mut detector = Detector::new(RECORDS, replay.first * HOUR_S);
         let mut found: Vec<Growing> = Vec::new();
         for hour in replay.first..=replay.last {
-            // A server ends the question if its client has disconnected.
+            // A server cancels the query if its client has disconnected.
             supervision::check_now()?;
             let count = self.count(hour) as f64;
             let is_open = hour == replay.last && !replay.is_complete;
@@ -307,8 +309,8 @@ impl Series {
     }
 }
 
-/// Makes the last episode of `found` the one of `finding`. A finding continues an episode that it touches, if both have the
-/// same direction and strength. A strong finding replaces a slight episode that it touches.
+/// Makes sure that `anomaly` belongs to the last of `episodes`. It continues an episode that it touches, if both have
+/// the same direction and strength. A strong anomaly replaces a slight episode that it touches.
 fn begin(found: &mut Vec<Growing>, finding: &Finding) {
     let mut first = finding.from_s.div_euclid(HOUR_S);
     let is_rise = finding.seen > finding.usual;

@@ -24,7 +24,7 @@ const TIMED_MIN: u64 = 20;
 /// Incidents that the text of the alert describes.
 const DESCRIBED_MAX: usize = 5;
 
-/// The owner of some series.
+/// A collection or a client whose activity is monitored.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
     /// The collection with this name.
@@ -107,7 +107,7 @@ struct Watched {
     /// The last step with activity.
     active_s: i64,
     detectors: [Option<Detector>; Measure::ALL.len()],
-    /// The last incident of each series, and the end of its last finding.
+    /// The last incident of each series.
     incidents: [Option<(Incident, i64)>; Measure::ALL.len()],
 }
 

@@ -1,5 +1,5 @@
-//! The state of a [`Watch`] as bytes: a magic text with the version, the series of an unused token, the subjects with their
-//! series, and the CRC-32C of all before it. A series is its detector and its last incident.
+//! Encodes the state of an [`ActivityMonitor`]: a magic text with the version, the series of an unused token, the
+//! subjects with their series, and the CRC-32C of all before it. A series is its detector and its last incident.
 
 use blockdb::hosting::system::Field;
 use blockdb::{Code, Error, Result};

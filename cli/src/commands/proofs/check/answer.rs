@@ -1,4 +1,4 @@
-//! `check` for an answer.
+//! `check` for an answer: a query result with the proof that it is complete.
 
 use std::path::PathBuf;
 
@@ -64,7 +64,7 @@ pub struct Required {
 }
 
 impl Required {
-    /// `since` is the beginning of the required period.
+    /// Whether any of these options is set. `since` is the beginning of the required period.
     pub fn is_given(&self, since: Option<When>) -> bool {
         since.or(self.until).is_some()
             || self.time.is_some()
@@ -79,7 +79,7 @@ impl Required {
             || self.expect.is_some()
     }
 
-    /// Fails if one is given for a receipt. It must not look as if it held.
+    /// Fails if any of these options is set. A receipt cannot satisfy them, and ignoring them would mislead the user.
     pub fn refuse(&self, since: Option<When>) -> blockdb::Result<()> {
         match self.is_given(since) {
             true => Err(Error::invalid(
@@ -216,7 +216,7 @@ pub(super) fn refusal(error: Error) -> Failure {
     Failure::Alarm(error)
 }
 
-/// The question of an answer, and its result.
+/// The rows that are printed below the verdict of an answer: its query and its result.
 pub(super) fn facts(verdict: &AnswerVerdict) -> Vec<(&'static str, String)> {
     let AnswerVerdict { claim, checkpoint, records, totals, .. } = verdict;
     let as_of = claim.question.as_of_seq.map(|seq| format!(", as of seq {seq}"));

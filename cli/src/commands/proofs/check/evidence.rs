@@ -20,6 +20,7 @@ impl Check {
     pub(super) fn run_on_evidence(&self, case: Case<'_>, output: &mut Output) -> Outcome {
         self.refuse_checkpoints()?;
         let Case { bytes, reader, options, .. } = case;
+        // Check the proofs and the time stamps, and print the verdict.
         let mut evidence =
             self.of_answer.with_options(reader.keys, self.period_start(), options, |asked| {
                 let asked = self.of_answer.is_given(self.period_start()).then_some(asked);
@@ -33,6 +34,7 @@ impl Check {
         evidence.assessment.dated(committed.zip(stamps.iter().map(|(time, _)| *time)));
         evidence.notes.iter().for_each(|note| case.keep(note, &evidence.assessment, output));
         verdict::show(output, &evidence.assessment, facts(&evidence))?;
+        // Export or print the records, if they are proven.
         let replaced = evidence.replaced()?;
         let previous = |seq: u64| replaced.as_ref()?.get(&seq);
         let CheckedEvidence { findings, assessment, .. } = evidence;
@@ -155,7 +157,7 @@ pub(super) fn refusal(error: Error) -> Failure {
     }
 }
 
-/// What the file shows apart from its verdict.
+/// The rows that are printed below the verdict of an evidence file.
 fn facts(evidence: &CheckedEvidence) -> Vec<(&'static str, String)> {
     let findings = &evidence.findings;
     let mut facts = match &findings.completeness {
@@ -175,7 +177,7 @@ fn facts(evidence: &CheckedEvidence) -> Vec<(&'static str, String)> {
     facts
 }
 
-/// [`json_field`] for a period, which has no statement. `erased` counts only its own records.
+/// [`answer_json_field`] for a period, which has no map commitment. `erased` counts only the records of the period.
 pub(super) fn json_field_of_period(verdict: &PeriodVerdict) -> String {
     let period = &verdict.period;
     let question = &verdict.period.question;

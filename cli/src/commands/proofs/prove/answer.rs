@@ -1,4 +1,4 @@
-//! `prove` for a question: writes an answer.
+//! `prove` for a query: writes an answer, which proves that the result is complete.
 
 use std::path::Path;
 
@@ -76,7 +76,7 @@ impl Prove {
         let prove = |db: &Db| {
             let collection = db.collection(&self.name);
             let answer = recipient(db, keys.as_ref()).answer(&collection, &filter, &options)?;
-            // A proof of absence that comes only from a type must not be quiet.
+            // Warn if the filter misses records only because their values have another type.
             if self.question.filter.is_some() && !filter.to_object().contains("$key") {
                 note_types(&collection.find(filter.clone())?, cli.output);
             }

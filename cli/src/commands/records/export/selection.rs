@@ -32,7 +32,7 @@ pub struct Selection {
 }
 
 impl Selection {
-    /// Adds these options to `others`.
+    /// Adds these options to `base`.
     pub fn add_to(&self, others: ExportOptions) -> Result<ExportOptions> {
         Ok(ExportOptions {
             filter: self.filter.as_deref().map(parse_filter).transpose()?.unwrap_or_default(),

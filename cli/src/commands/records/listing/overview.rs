@@ -1,4 +1,5 @@
-//! The table that plain `find` shows on a terminal: the event time, and then as many fields as fit, in the order of their files.
+//! The table that plain `find` shows on a terminal: the event time, and then as many fields as fit, in the order that
+//! they had in the imported files.
 
 use std::collections::HashSet;
 
@@ -18,9 +19,9 @@ const RECORDS_MAX: usize = 100;
 const FIELDS_MAX: usize = 100;
 /// A long text is cut to this length before a column is left out.
 const CUT_CHARS: usize = 20;
-/// So many columns get their room before the amounts.
+/// This many columns from the left have the highest priority for the width of the line, as amounts do.
 const LEADING_COLUMNS: usize = 3;
-/// These fields get their room as early as amounts. A field with only one value gets it last.
+/// Fields with these names have the same priority as amounts.
 const MAIN_TEXTS: [&str; 4] = ["msg", "message", "description", "payee"];
 const GAP_CHARS: usize = 2;
 /// Generated keys and hashes are at least this long.
@@ -31,7 +32,7 @@ const HIDDEN_NAMED: usize = 6;
 struct Column {
     heading: String,
     cells: Vec<String>,
-    /// The width that shows all of it.
+    /// The width of the widest cell or of the heading.
     full: usize,
     width: usize,
     has_numbers: bool,
@@ -152,10 +153,10 @@ fn columns(
     Ok(columns)
 }
 
-/// Gives the columns their widths. Removes and returns those for which a line of `width` characters has no room.
+/// Assigns the widths of the columns. Removes and returns those that do not fit into a line of `width` characters.
 fn fit(columns: &mut Vec<Column>, width: usize) -> Vec<Column> {
     let mut room = width + GAP_CHARS;
-    // Amounts are often the last columns of a statement, and must not be the first to go.
+    // Amounts are often the last columns of a bank statement, and must not be hidden first.
     let has_cents =
         |cell: &String| cell.rsplit_once('.').is_some_and(|(_, cents)| cents.len() == 2);
     let is_amount = |it: &Column| it.has_numbers && it.cells.iter().any(has_cents);
@@ -181,6 +182,7 @@ fn fit(columns: &mut Vec<Column>, width: usize) -> Vec<Column> {
             room = room.saturating_sub(column.width + GAP_CHARS);
         }
     }
+    // Widen the truncated columns with the rest of the line.
     let hidden = columns.extract_if(.., |it| !it.is_shown).collect();
     for column in columns {
         let more = room.min(column.full - column.width);

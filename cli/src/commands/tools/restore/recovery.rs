@@ -1,4 +1,5 @@
-//! `restore --recovery`: a trial, or with `--replace` a new server, which [`blockdb_server::setup`] builds.
+//! `restore --recovery`: restores with the keys in the recovery folder of `init`. The result is a trial copy that
+//! signs nothing, or with `--replace` a new server, which [`blockdb_server::setup`] builds.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! Opens the copy of a monitor, and completes it with the collections that the round has not followed.
+//! Opens the monitor's backup of the verified data, called the copy. Completes it with the collections that the round
+//! does not monitor.
 
 use blockdb::hosting::CollectionId;
 use blockdb::hosting::access::AUDIT_NAME;
@@ -108,7 +109,7 @@ impl Running<'_> {
         of_reserved.or(of_others).map_or(Ok(()), Err)
     }
 
-    /// Audits the statements that the copy has received in this round.
+    /// Audits the map commitments that the copy has received in this round.
     fn audit(&self, info: &CollectionInfo) -> Result<()> {
         let Some(copy) = &self.copy else { return Ok(()) };
         let id = id_of(info)?;

@@ -51,7 +51,8 @@ impl Running<'_> {
             .map(ToString::to_string))
     }
 
-    /// Words the failure of the collection `name` for an auditor with a folder. If the server does not help with this, `error` stays.
+    /// Adds advice to the failure of the collection `name`. Returns `error` unchanged if the cause cannot be
+    /// determined.
     pub(super) fn explain(&self, name: &str, error: Error) -> Result<Error> {
         let is_hidden = matches!(error.code(), Code::PermissionDenied | Code::CollectionNotFound);
         if is_hidden && !self.task.is_of_auditor && !self.is_followed(name) {

@@ -1,4 +1,5 @@
-//! What a round does with the logs and leaves that the checker has verified.
+//! The callbacks of the checker: they choose where each log is resumed, and pass verified leaves to the root history,
+//! the copy and the monitor.
 
 use blockdb::api::leaves::{SEARCHED_AT_ONCE, VerifiedLeaf};
 use blockdb::api::witnessed::WitnessWait;
@@ -87,6 +88,7 @@ impl LogMemory for Running<'_> {
     }
 
     fn resume(&mut self, log: &SignedLog) -> Result<Resumed> {
+        // Find the size that is verified already, and refuse a log that has become shorter.
         let Checkpoint { ref origin, size, .. } = *log.checkpoint();
         let id = self.listed[&log.name];
         let is_copied = !self.keeps_audit_log(id, log)?;
@@ -227,7 +229,8 @@ _ => error,
         Ok(())
     }
 
-    /// Judges the removals among the leaves that were read. If that fails, the copy must not follow them.
+    /// Checks the erasures and drops in the leaves that were read. If this fails, the copy is closed, so that it does
+    /// not apply them.
     fn judge(
         &mut self,
         id: CollectionId,

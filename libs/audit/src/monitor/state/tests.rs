@@ -2,7 +2,7 @@ use super::*;
 
 const ORIGIN: &str = "blockdb.example/shop/orders";
 
-/// A monitor with a patience of 100, which has verified one log.
+/// A monitor with an absence timeout of 100 microseconds, which has verified one log.
 struct Case {
     state: State,
     ignored: Vec<String>,
@@ -32,7 +32,7 @@ impl Case {
         self.end(Round::default(), Err(silence), now_us)
     }
 
-    /// A round in which the server answers but shows no collection.
+    /// A round in which the server responds, but shows no collection.
     fn hidden(&mut self, now_us: i64) -> Vec<Alarm> {
         self.end(Round::default(), Ok(()), now_us)
     }
