@@ -10,7 +10,8 @@ const LEVELS: [&str; 5] = ["error", "warn", "info", "debug", "trace"];
 const OTHERS: &str = "info";
 /// openraft logs every vote and every lost message, so it is off by default. The server itself logs who leads and
 /// which nodes are missing.
-const QUIET: [&str; 2] = ["openraft=off", "openraft"];
+const RAFT_OFF: &str = "openraft=off";
+const RAFT_MODULE: &str = "openraft";
 
 /// Converts `text` to the syntax of the logging library, and adds a level for all modules that are not named.
 pub fn parse(text: &str) -> Result<String> {
@@ -35,8 +36,8 @@ pub fn parse(text: &str) -> Result<String> {
     if !is_general {
         levels.push(OTHERS.to_owned());
     }
-    if !levels.iter().any(|level| level.starts_with(QUIET[1])) {
-        levels.push(QUIET[0].to_owned());
+    if !levels.iter().any(|level| level.starts_with(RAFT_MODULE)) {
+        levels.push(RAFT_OFF.to_owned());
     }
     Ok(levels.join(","))
 }

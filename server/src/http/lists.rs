@@ -80,7 +80,9 @@ impl Part {
                 count < self.items_max && (count == 0 || bytes + item.text.len() <= self.bytes_max)
             };
             if let Some(item) = next.filter(fits) {
-                (count, bytes, cursor) = (count + 1, bytes + item.text.len(), Some(item.cursor));
+                count += 1;
+                bytes += item.text.len();
+                cursor = Some(item.cursor);
                 return Some(Ok(std::mem::replace(&mut before, ",".to_owned()) + &item.text));
             }
             is_complete = true;

@@ -112,7 +112,8 @@ async fn serve_node(
     let NodeFolder { dir, options, seeds, .. } = folder;
     // A new node joins its cluster first.
     if !founding::is_member(options, dir)? {
-        let (new, certificate) = (folder.clone(), Tls::new(&config.tls)?.node.load_full());
+        let new = folder.clone();
+        let certificate = Tls::new(&config.tls)?.node.load_full();
         let joining = spawn(async move {
             let NodeFolder { dir, options, seeds, request, credentials, .. } = &new;
             let certificate = certificate.as_deref();

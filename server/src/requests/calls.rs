@@ -63,7 +63,7 @@ impl App {
             return self.call_boxed(act).await;
         }
         let shares = self.shares.load_full();
-        let place = (None, shares.administer().await?);
+        let place = shares.administer().await?;
         self.finish(self.begin(shares.of(None), place, None, true, act)).await
     }
 

@@ -17,18 +17,36 @@ type Client = (Option<Arc<str>>, u128);
 
 /// The cancelled writes of all clients.
 #[derive(Debug, Default)]
-pub struct Refused(Mutex<(HashMap<Client, Vec<u64>>, usize)>);
+pub struct Refused(Mutex<CancelledRanges>);
+
+/// The ranges of cancelled write numbers, guarded by the mutex of [`Refused`].
+#[derive(Debug, Default)]
+struct CancelledRanges {
+    /// The bounds of each client in ascending order. Each pair is the start and the exclusive end of a range.
+    by_client: HashMap<Client, Vec<u64>>,
+    /// The number of all bounds in `by_client`.
+    bound_count: usize,
+}
 
 /// A write of a request.
 #[derive(Debug)]
-pub struct Write(Arc<Refused>, Client, u64);
+pub struct Write {
+    /// The cancelled writes of all clients.
+    cancelled: Arc<Refused>,
+    /// The client that has sent this write.
+    client: Client,
+    /// The number that this client has given to it.
+    number: u64,
+}
 
 impl Write {
     /// Fails if its client has cancelled it.
     pub fn check(&self) -> Result<()> {
-        let Write(refused, client, number) = self;
-        let known = refused.0.lock().unwrap_or_else(PoisonError::into_inner);
-        match known.0.get(client).is_some_and(|it| it.partition_point(|at| at <= number) % 2 == 1) {
+        let Write { cancelled, client, number } = self;
+        let known = cancelled.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let bounds = known.by_client.get(client);
+        // A number is within a range if an odd number of bounds is not above it.
+        match bounds.is_some_and(|it| it.partition_point(|at| at <= number) % 2 == 1) {
             true => Err(Error::new(Code::PreconditionFailed, "its client has given this write up")),
             false => Ok(()),
         }
@@ -44,13 +62,13 @@ impl App {
     pub(crate) fn note_given_up(&self, client: u128, bounds: Vec<u64>) {
         let count = |all: &[u64]| all.chunks_exact(2).map(|it| it[1] - it[0]).sum::<u64>();
         let mut known = self.refused.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if known.0.len() + known.1 >= ENTRIES_MAX {
+        if known.by_client.len() + known.bound_count >= ENTRIES_MAX {
             *known = Default::default();
         }
-        let (clients, total) = &mut *known;
-        let own = clients.entry(self.client(client)).or_default();
+        let CancelledRanges { by_client, bound_count } = &mut *known;
+        let own = by_client.entry(self.client(client)).or_default();
         if count(&bounds) > count(own) {
-            *total = *total + bounds.len() - own.len();
+            *bound_count = *bound_count + bounds.len() - own.len();
             *own = bounds;
         }
     }
@@ -58,7 +76,7 @@ impl App {
     /// Registers a write of the current request, which checks it again when it holds its locks. Fails if it was
     /// cancelled.
     pub(crate) fn begin_write(&self, client: u128, number: u64) -> Result<()> {
-        let write = Write(self.refused.clone(), self.client(client), number);
+        let write = Write { cancelled: self.refused.clone(), client: self.client(client), number };
         write.check()?;
         if let Some(presence) = &self.presence {
             presence.writes().push(write);
@@ -98,7 +116,8 @@ mod tests {
         let passes = |number| app.begin_write(1, number).is_ok();
         assert_eq!([1, 4, 5, 6, 7, 8].map(passes), [false, false, true, false, false, true]);
         app.begin_write(2, 1).unwrap();
-        Write(app.refused.clone(), (Some("other".into()), 1), 1).check().unwrap();
+        let client: Client = (Some("other".into()), 1);
+        Write { cancelled: app.refused.clone(), client, number: 1 }.check().unwrap();
     }
 
     #[test]
@@ -106,7 +125,10 @@ mod tests {
         let app = app();
         (0..ENTRIES_MAX as u128).for_each(|client| app.note_given_up(client, vec![0, 1]));
         let known = app.refused.0.lock().unwrap();
-        assert!(known.1 == 2 * known.0.len() && known.0.len() <= ENTRIES_MAX / 3 + 1);
+        assert!(
+            known.bound_count == 2 * known.by_client.len()
+                && known.by_client.len() <= ENTRIES_MAX / 3 + 1
+        );
     }
 
     #[tokio::test(flavor = "multi_thread")]

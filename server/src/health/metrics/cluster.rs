@@ -13,12 +13,17 @@ use crate::node::groups::Replicas;
 
 /// Reads the metrics from the node at each scrape.
 #[derive(Debug)]
-pub struct Figures(pub Arc<Cluster>, pub Replicas);
+pub struct Figures {
+    /// This node in group 0.
+    pub cluster: Arc<Cluster>,
+    /// Its replicas of further groups.
+    pub replicas: Replicas,
+}
 
 impl Collector for Figures {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut page = Page(encoder);
-        let status = self.0.status();
+        let status = self.cluster.status();
         page.gauge(
             "cluster_leader",
             "Number of the node that leads, 0 if none is known",
@@ -34,9 +39,9 @@ impl Collector for Figures {
         page.gauge(
             "cluster_lease",
             "1 if this node has a lease for reads",
-            u64::from(self.0.has_lease()),
+            u64::from(self.cluster.has_lease()),
         )?;
-        let agreements = self.0.agreements();
+        let agreements = self.cluster.agreements();
         page.count(
             "cluster_agreements",
             "Batches of writes that other nodes confirmed",
@@ -62,7 +67,7 @@ impl Collector for Figures {
 impl Figures {
     /// The metrics of each further group of which this node has a running replica.
     fn groups(&self, page: &mut Page<'_>) -> fmt::Result {
-        let replicas = self.1.load();
+        let replicas = self.replicas.load();
         if replicas.is_empty() {
             return Ok(());
         }

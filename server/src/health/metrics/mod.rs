@@ -139,8 +139,9 @@ impl Metrics {
         registry.register_collector(Box::new(engine));
         registry.register_collector(Box::new(jobs::Figures { attesting, backups, followed }));
         if let Some(cluster) = cluster {
-            registry
-                .register_collector(Box::new(cluster::Figures(cluster.clone(), replicas.clone())));
+            let collector =
+                cluster::Figures { cluster: cluster.clone(), replicas: replicas.clone() };
+            registry.register_collector(Box::new(collector));
         }
         metrics
     }

@@ -20,8 +20,16 @@ use crate::tasks::{Task, spawn_blocking};
 /// its tables are read.
 const WITHIN: Duration = Duration::from_secs(5);
 
-/// A sample, the state for the next one, and the oldest verification.
-type Verified = (Result<Sample>, Sampling, Option<OldestCheck>);
+/// The result of the task that verifies one sample.
+#[derive(Debug)]
+struct Verified {
+    /// The verified records and their faults.
+    sample: Result<Sample>,
+    /// The position of the next sample.
+    sampling: Sampling,
+    /// The collection whose last complete verification is the oldest.
+    oldest: Option<OldestCheck>,
+}
 
 /// Verifies the database one sample at a time.
 #[derive(Debug, Default)]
@@ -54,14 +62,14 @@ impl Sampler {
             spawn_blocking(move || {
                 let sample = sampling.take(&databases, records_max);
                 let oldest = databases.iter().filter_map(|db| OldestCheck::of(db.database()));
-                (sample, sampling, oldest.max_by_key(|oldest| oldest.age_ms))
+                Verified { sample, sampling, oldest: oldest.max_by_key(|oldest| oldest.age_ms) }
             })
         });
         let Ok(verified) = timeout(WITHIN, &mut verifying).await else {
             self.verifying = Some(verifying);
             return;
         };
-        let (sample, sampling, oldest) = match verified {
+        let Verified { sample, sampling, oldest } = match verified {
             Ok(verified) => verified,
             Err(_) => {
                 self.failure = Some("verification panicked; see the server's log".to_owned());

@@ -160,7 +160,8 @@ impl Asked {
                 Err(_) => error,
             })?;
             cursor.check(query)?;
-            (end_seq, after) = (cursor.end_seq, LogBound::Place(Place::Seq(cursor.last_seq)));
+            end_seq = cursor.end_seq;
+            after = LogBound::Place(Place::Seq(cursor.last_seq));
         }
         let mut records = self.records(app, after, end_seq)?;
         let mut shown = Vec::new();
@@ -169,7 +170,8 @@ impl Asked {
         let mut last_seq = 0;
         while (shown.len() as u64) < limit && looked_at < LOOKED_AT_MAX && bytes < PAGE_BYTES_MAX {
             let Some(record) = records.next().transpose()? else { return Ok((shown, None)) };
-            (looked_at, last_seq) = (looked_at + 1, record.seq);
+            looked_at += 1;
+            last_seq = record.seq;
             if wants(&filter, &record)? {
                 bytes += record.document.len_bytes();
                 shown.push(with_cursor(&record));

@@ -16,12 +16,12 @@ use crate::http::call::{page_limit, parse};
 
 /// One operation in an open transaction.
 pub enum Step {
-    /// The collection, the key if it is given, and the document.
-    Insert(String, Option<String>, Document),
-    /// The collection, the key, the document, and the expected revision if it is given.
-    Put(String, String, Document, Option<u64>),
-    /// The collection, the key, and whether to lock it for writing.
-    Get(String, String, bool),
+    /// Inserts a record. The engine chooses the key if none is given.
+    Insert { collection: String, key: Option<String>, document: Document },
+    /// Appends a revision of a key. `expect` is the revision that must be the newest one.
+    Put { collection: String, key: String, document: Document, expect: Option<u64> },
+    /// Reads a record. With `for_update`, its key is locked for writing.
+    Get { collection: String, key: String, for_update: bool },
     /// Reads records in the order of their keys.
     Scan(Scan),
     /// Reads records that match a filter.
@@ -126,17 +126,17 @@ impl Step {
                     return Err(Error::invalid("\"insert\" takes no field \"expect\""));
                 }
                 let document = Document::from_json(write.document.get())?;
-                Step::Insert(write.collection, write.key, document)
+                Step::Insert { collection: write.collection, key: write.key, document }
             }
             "put" => {
                 let write: Write<'_> = parse(text)?;
                 let document = Document::from_json(write.document.get())?;
                 let key = write.key.ok_or_else(|| missing("key"))?;
-                Step::Put(write.collection, key, document, write.expect)
+                Step::Put { collection: write.collection, key, document, expect: write.expect }
             }
             "get" => {
                 let get: Get = parse(text)?;
-                Step::Get(get.collection, get.key, get.for_update)
+                Step::Get { collection: get.collection, key: get.key, for_update: get.for_update }
             }
             "scan" => Step::Scan(parse(text)?),
             "find" => {
@@ -175,16 +175,16 @@ impl Step {
             json!({ "collection": collection, "key": key }).to_string()
         };
         match self {
-            Step::Insert(name, key, document) => {
+            Step::Insert { collection: name, key, document } => {
                 let item = Keyed { key, document };
                 let key = transaction.collection(&name).insert(item)?;
                 Ok(written(name, key))
             }
-            Step::Put(name, key, document, expect) => {
+            Step::Put { collection: name, key, document, expect } => {
                 let key = transaction.collection(&name).put(&key, document, expect)?;
                 Ok(written(name, key))
             }
-            Step::Get(name, key, for_update) => {
+            Step::Get { collection: name, key, for_update } => {
                 let collection = transaction.collection(&name);
                 let record = match for_update {
                     true => collection.get_for_update(&key),

@@ -165,8 +165,7 @@ impl Plan {
                 self.own_list(database, place).await?;
                 let dir = copy.clone();
                 let id = blocking(move || copy_id(&dir)).await?;
-                claimed(place, &id, database, self.store(database, (place, copy, &id), stored))
-                    .await
+                claimed(place, &id, database, self.store(database, place, copy, &id, stored)).await
             }
             Target::Direct { place, options } => {
                 self.own_list(database, place).await?;
@@ -198,7 +197,9 @@ impl Plan {
     async fn store(
         &self,
         database: &Arc<Database>,
-        (place, copy, id): (&Place, &Path, &str),
+        place: &Place,
+        copy: &Path,
+        id: &str,
         stored: &mut Stored,
     ) -> Result<(BackupReport, i64)> {
         let current = copy.join(CURRENT);

@@ -29,6 +29,16 @@ const SENT_AT_ONCE: usize = 8;
 /// The last published checkpoint of each collection.
 type Sent = BTreeMap<CollectionId, Signed>;
 
+/// The newest checkpoint of a collection, which may need to be published.
+struct NewestCheckpoint {
+    /// The id of the collection.
+    id: CollectionId,
+    /// The size and the root of the checkpoint.
+    head: Signed,
+    /// The name of the collection.
+    name: String,
+}
+
 /// Opens the object store in the settings; `None` if nothing is published. This sends no request.
 pub fn open(settings: &PublishSettings) -> Result<Option<Place>> {
     if settings.place.is_empty() {
@@ -99,7 +109,7 @@ async fn round(group: &Attesting, place: &Place, sent: &mut Sent) {
     }
     group.published.note_waiting(Instant::now());
     let mut sending = stream::iter(due)
-        .map(|(id, signed, name)| async move {
+        .map(|NewestCheckpoint { id, head: signed, name }| async move {
             let outcome = send(db.clone(), place, &name, signed).await;
             (id, signed, name, outcome)
         })
@@ -132,13 +142,14 @@ async fn sign(db: Db) -> Result<()> {
 }
 
 /// The collections whose newest checkpoint is not in `sent`. Forgets dropped collections.
-fn changed(db: &Db, sent: &mut Sent) -> Vec<(CollectionId, Signed, String)> {
+fn changed(db: &Db, sent: &mut Sent) -> Vec<NewestCheckpoint> {
     let live = Hosted(db.database()).collections().into_iter();
     let live = live.filter_map(|view| Some((view.id, view.signed?, view.descriptor.name.clone())));
     let live: BTreeMap<_, _> = live.map(|(id, signed, name)| (id, (signed, name))).collect();
     sent.retain(|id, _| live.contains_key(id));
-    let all = live.into_iter().map(|(id, (signed, name))| (id, signed, name));
-    all.filter(|(id, signed, _)| sent.get(id) != Some(signed)).collect()
+    let all =
+        live.into_iter().map(|(id, (signed, name))| NewestCheckpoint { id, head: signed, name });
+    all.filter(|newest| sent.get(&newest.id) != Some(&newest.head)).collect()
 }
 
 /// Publishes the checkpoint `signed` or a newer one. Returns false if none of them can be read yet.

@@ -36,7 +36,10 @@ pub enum Form {
 /// The body of a response that is being sent.
 pub struct Answer {
     body: Body,
-    request: (Busy, Attended),
+    /// Keeps the connection busy until this body is dropped.
+    in_flight: Busy,
+    /// Marks the client as gone when this body is dropped.
+    client_guard: Attended,
     /// Completes when the server stops. Only feeds have it.
     ending: Option<Pending<()>>,
     /// Completes at the client's deadline.
@@ -51,29 +54,41 @@ pub struct Answer {
 }
 
 impl Answer {
-    /// Wraps `body`, the response to `request`. For a feed, `ending` completes when the server stops. After `deadline`
+    /// Wraps `body`, the response to a request. For a feed, `ending` completes when the server stops. After `deadline`
     /// the client no longer waits.
     pub fn new(
         body: Body,
-        mut request: (Busy, Attended),
+        mut in_flight: Busy,
+        client_guard: Attended,
         ending: Option<impl Future<Output = ()> + Send + 'static>,
         deadline: Option<Instant>,
         form: Form,
         kind: Kind,
     ) -> Self {
         // The header is ready. hyper does not ask for the body before the client has read earlier responses.
-        request.0.note_part(true);
+        in_flight.note_part(true);
         let ending = ending.map(|ending| Box::pin(ending) as _);
         let deadline = deadline.map(|deadline| Box::pin(sleep_until(deadline)));
         let refused = None;
         let frames = 0;
         let ended = false;
-        Answer { body, request, ending, deadline, refused, frames, form, kind, ended }
+        Answer {
+            body,
+            in_flight,
+            client_guard,
+            ending,
+            deadline,
+            refused,
+            frames,
+            form,
+            kind,
+            ended,
+        }
     }
 
     /// Counts the data that the caller reads, and a gRPC stream that ends with a refusal.
     fn count(&self, frame: &Frame<Bytes>) {
-        let account = &self.request.1.0.account;
+        let account = &self.client_guard.0.account;
         if let Some(data) = frame.data_ref().filter(|_| self.kind != Kind::Write) {
             account.count_sent(data.len());
         }
@@ -102,7 +117,7 @@ impl Answer {
 
     /// Returns the reason if the caller has lost its rights.
     fn poll_refused(&mut self, cx: &mut Context<'_>) -> Poll<Error> {
-        let presence = &self.request.1.0;
+        let presence = &self.client_guard.0;
         if !presence.has_caller() {
             return Poll::Pending;
         }
@@ -136,7 +151,7 @@ impl HttpBody for Answer {
             return Poll::Ready(self.end_with(Error::new(Code::Timeout, TOO_LATE)));
         }
         let frame = Pin::new(&mut self.body).poll_frame(cx);
-        self.request.0.note_part(frame.is_ready());
+        self.in_flight.note_part(frame.is_ready());
         if let Poll::Ready(Some(Ok(frame))) = &frame {
             self.count(frame);
         }

@@ -104,12 +104,13 @@ impl Handler for Front {
         let call = Call::of(request.method(), request.uri().path(), request.headers());
         let id = self.request_id(request.headers());
         request.headers_mut().insert(REQUEST_ID, id.clone());
-        let told = (request.method().clone(), request.uri().path().to_owned());
+        let method = request.method().clone();
+        let path = request.uri().path().to_owned();
         let span = tracing::debug_span!(
             "request",
             id = id.to_str().unwrap_or_default(),
-            method = %told.0,
-            path = told.1,
+            method = %method,
+            path = path,
             otel.kind = tracing::field::Empty
         );
         let shown = id.clone();
@@ -166,21 +167,21 @@ impl Handler for Front {
         let ms = took.as_secs_f64() * 1000.0;
         if outcome == Outcome::Failed {
             let id = shown.to_str().unwrap_or_default();
-            tracing::warn!(id, method = %told.0, path = told.1, status, ms, "a request failed");
+            tracing::warn!(id, method = %method, path = path, status, ms, "a request failed");
         } else {
             span.in_scope(|| tracing::debug!(status, outcome = outcome.as_str(), ms, "answered"));
         }
         // A feed has no end of its own, so it ends when the server stops. Neither have the streams of health checks
         // and reflection.
         let has_events = is_of(response.headers(), EVENTS);
-        let is_feed = call.kind == Kind::Feed || has_events || told.1.starts_with("/grpc.");
+        let is_feed = call.kind == Kind::Feed || has_events || path.starts_with("/grpc.");
         let ending = is_feed.then(|| self.running.reached(Phase::Ending));
         let form = match call.protocol {
             Protocol::Grpc => Form::Grpc,
             Protocol::Http if has_events => Form::Events,
             Protocol::Http => Form::Http,
         };
-        response.map(|body| Answer::new(body, (busy, attended), ending, deadline, form, call.kind))
+        response.map(|body| Answer::new(body, busy, attended, ending, deadline, form, call.kind))
     }
 }
 

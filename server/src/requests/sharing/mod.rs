@@ -53,13 +53,22 @@ pub enum Use {
     Memory,
 }
 
+/// The permits of one kind in a pool.
+#[derive(Debug)]
+struct PermitSet {
+    /// The free permits.
+    semaphore: Arc<Semaphore>,
+    /// The number of all permits, free or not.
+    capacity: usize,
+}
+
 /// The permits of all clients, or those of one tenant.
 #[derive(Debug)]
 struct Pool {
     /// The name of the tenant. Empty for the permits of all clients.
     name: Arc<str>,
-    /// The permits for each [`Use`], with their number.
-    permits: [(Arc<Semaphore>, usize); 4],
+    /// The permits for each [`Use`].
+    permits: [PermitSet; 4],
     /// Limits how many long operations use the processors at the same time.
     turns: Turns,
     /// Bytes of request bodies, as they were received and after decompression.
@@ -68,19 +77,31 @@ struct Pool {
 
 impl Pool {
     fn new(name: &str, counts: [usize; 4], turns: usize) -> Arc<Self> {
-        let permits = counts.map(|count| (Arc::new(Semaphore::new(count)), count));
+        let permits = counts
+            .map(|capacity| PermitSet { semaphore: Arc::new(Semaphore::new(capacity)), capacity });
         let name = name.into();
         let turns = Turns::new(turns);
         Arc::new(Pool { name, permits, turns, bodies: Default::default() })
     }
 
-    fn of(&self, what: Use) -> &(Arc<Semaphore>, usize) {
+    fn of(&self, what: Use) -> &PermitSet {
         &self.permits[what as usize]
     }
 }
 
 /// A permit of the tenant, if the caller has one, and one of all clients.
-pub type Permit = (Option<OwnedSemaphorePermit>, OwnedSemaphorePermit);
+#[derive(Debug)]
+pub struct Permit {
+    _tenant: Option<OwnedSemaphorePermit>,
+    _global: OwnedSemaphorePermit,
+}
+
+/// A CPU permit of the tenant, if the caller has one, and one of all clients.
+#[derive(Debug)]
+pub struct CpuPermits {
+    _tenant: Option<Turn>,
+    _global: Turn,
+}
 
 /// The permits that one caller can get.
 #[derive(Clone, Debug)]
@@ -102,31 +123,34 @@ impl Share {
     /// Waits for a permit.
     pub async fn take(&self, what: Use) -> Result<Permit> {
         let take = async |pool: &Arc<Pool>| {
-            let permit = pool.of(what).0.clone().acquire_owned().await;
+            let permit = pool.of(what).semaphore.clone().acquire_owned().await;
             permit.map_err(|_| Error::new(Code::Unavailable, "the server is stopping"))
         };
         // Callers that wait for a permit of all clients hold one of their tenant, so each tenant has only a few of
         // them.
         let own = if let Some(tenant) = &self.tenant { Some(take(tenant).await?) } else { None };
-        Ok((own, take(&self.all).await?))
+        Ok(Permit { _tenant: own, _global: take(&self.all).await? })
     }
 
     /// Waits for a CPU permit. `is_first` means that the operation has had none yet.
-    pub async fn take_turn(&self, is_first: bool) -> (Option<Turn>, Turn) {
+    pub async fn take_turn(&self, is_first: bool) -> CpuPermits {
         let own = match &self.tenant {
             Some(tenant) => Some(tenant.turns.take(is_first).await),
             None => None,
         };
-        (own, self.all.turns.take(is_first).await)
+        CpuPermits { _tenant: own, _global: self.all.turns.take(is_first).await }
     }
 
     /// Returns a CPU permit without waiting, if a processor is idle and the tenant has a permit left.
-    fn try_take_idle_turn(&self) -> Option<(Option<Turn>, Turn)> {
+    fn try_take_idle_turn(&self) -> Option<CpuPermits> {
         let own = match &self.tenant {
             Some(tenant) => Some(tenant.turns.try_take(usize::MAX)?),
             None => None,
         };
-        Some((own, self.all.turns.try_take(self.processors_for_turns())?))
+        Some(CpuPermits {
+            _tenant: own,
+            _global: self.all.turns.try_take(self.processors_for_turns())?,
+        })
     }
 
     /// Whether an operation waits for a CPU permit that this caller could have, or the processors are too few for all
@@ -138,8 +162,8 @@ impl Share {
 
     /// The processors that short calls do not need.
     fn processors_for_turns(&self) -> usize {
-        let (free, count) = self.all.of(Use::Call);
-        self.processors.saturating_sub(count - free.available_permits())
+        let PermitSet { semaphore, capacity } = self.all.of(Use::Call);
+        self.processors.saturating_sub(capacity - semaphore.available_permits())
     }
 
     /// Whether the caller belongs to a tenant.
@@ -150,17 +174,18 @@ impl Share {
     /// Returns `count` permits, or `None` if they are not free. A caller that needs more than a tenant can have gets
     /// all of the tenant's permits.
     pub fn try_take(&self, what: Use, count: usize) -> Option<Permit> {
-        let count = self.tenant.as_ref().map_or(count, |tenant| count.min(tenant.of(what).1));
+        let count =
+            self.tenant.as_ref().map_or(count, |tenant| count.min(tenant.of(what).capacity));
         let take = |pool: &Arc<Pool>| {
-            pool.of(what).0.clone().try_acquire_many_owned(u32::try_from(count).ok()?).ok()
+            pool.of(what).semaphore.clone().try_acquire_many_owned(u32::try_from(count).ok()?).ok()
         };
         let own = if let Some(tenant) = &self.tenant { Some(take(tenant)?) } else { None };
-        Some((own, take(&self.all)?))
+        Some(Permit { _tenant: own, _global: take(&self.all)? })
     }
 
     /// The number of permits that this caller can get.
     pub fn count(&self, what: Use) -> usize {
-        self.tenant.as_ref().unwrap_or(&self.all).of(what).1
+        self.tenant.as_ref().unwrap_or(&self.all).of(what).capacity
     }
 }
 
@@ -227,8 +252,10 @@ pub struct Shares {
     processors: usize,
     /// Separate permits, so that administrative calls can run on an overloaded server.
     administration: Arc<Semaphore>,
-    /// The number of permits that a tenant gets for each [`Use`], and of its turns.
-    tenant_counts: ([usize; 4], usize),
+    /// The number of permits that a tenant gets for each [`Use`].
+    tenant_counts: [usize; 4],
+    /// The number of CPU permits that a tenant gets.
+    tenant_cpu_count: usize,
     /// The pools by the name of their tenant. Each is created at its first use, and never removed.
     tenants: Mutex<HashMap<String, Arc<Pool>>>,
 }
@@ -250,7 +277,8 @@ impl Shares {
             all: Pool::new("", counts, calls),
             processors,
             administration: Arc::new(Semaphore::new(ADMINISTRATION_MAX)),
-            tenant_counts: (counts.map(part), part(processors)),
+            tenant_counts: counts.map(part),
+            tenant_cpu_count: part(processors),
             tenants: Mutex::default(),
         }
     }
@@ -282,8 +310,7 @@ impl Shares {
         match tenants.get(tenant) {
             Some(pool) => pool.clone(),
             None => {
-                let (counts, turns) = self.tenant_counts;
-                let pool = Pool::new(tenant, counts, turns);
+                let pool = Pool::new(tenant, self.tenant_counts, self.tenant_cpu_count);
                 tenants.insert(tenant.to_owned(), pool.clone());
                 pool
             }
@@ -292,13 +319,14 @@ impl Shares {
 
     /// A permit to run a short call of a caller without a tenant, if one is free.
     pub fn try_run(&self) -> Option<SemaphorePermit<'_>> {
-        self.all.of(Use::Call).0.try_acquire().ok()
+        self.all.of(Use::Call).semaphore.try_acquire().ok()
     }
 
     /// Waits for a permit to run an administrative call.
-    pub async fn administer(&self) -> Result<OwnedSemaphorePermit> {
+    pub async fn administer(&self) -> Result<Permit> {
         let permit = self.administration.clone().acquire_owned().await;
-        permit.map_err(|_| Error::new(Code::Unavailable, "the server is stopping"))
+        let permit = permit.map_err(|_| Error::new(Code::Unavailable, "the server is stopping"))?;
+        Ok(Permit { _tenant: None, _global: permit })
     }
 }
 

@@ -11,7 +11,7 @@ use blockdb::hosting::supervision::{self, MemoryPermit, SpareTurn, Supervisor};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-use super::{Permit, Share, Turn, Use};
+use super::{CpuPermits, Permit, Share, Use};
 use crate::requests::front::Presence;
 
 /// A call that takes longer shares the processors with other long reads in time slices.
@@ -32,7 +32,7 @@ pub struct Running {
     /// The permit of a short call.
     permit: RefCell<Option<Permit>>,
     /// The CPU permits that a long call holds during its time slice.
-    turn: RefCell<Option<(Option<Turn>, Turn)>>,
+    turn: RefCell<Option<CpuPermits>>,
     /// Whether the call has had a CPU permit. Its first time slice has priority over later ones.
     had_turn: Cell<bool>,
     /// When the call has to acquire a CPU permit again.
@@ -46,7 +46,7 @@ pub struct Running {
 /// The CPU permit of a further thread of a call.
 struct Spare {
     /// Passed on to the next operation when this value is dropped.
-    _turn: (Option<Turn>, Turn),
+    _turn: CpuPermits,
     /// Shows whether other operations wait for a CPU permit.
     share: Share,
     /// The client of the call, as in `Running`.

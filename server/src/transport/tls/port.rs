@@ -122,7 +122,8 @@ impl Peer {
             return Judged::Valid;
         }
         let is_replaced = self.port.authority != newest.authority;
-        (self.port, self.checked) = (newest, Instant::now());
+        self.port = newest;
+        self.checked = Instant::now();
         match self.port.check(&self.certificates) {
             Err(error) => Judged::Refused(error),
             Ok(()) if is_replaced => Judged::Replaced,
