@@ -166,7 +166,6 @@ impl Monitor {
         let log = Box::new(log);
         let abandoned = Vec::new();
         let audits = Audits::open(&memory.host, &options)?;
-        let (found, concluded, has_webhook_failed) = Default::default();
         Ok(Monitor {
             options,
             webhook,
@@ -177,9 +176,9 @@ impl Monitor {
             audits,
             log,
             abandoned,
-            has_webhook_failed,
-            found,
-            concluded,
+            has_webhook_failed: false,
+            found: Assessment::default(),
+            concluded: Assessment::default(),
         })
     }
 
@@ -227,7 +226,8 @@ impl Monitor {
     ) -> Result<()> {
         let mut round = Round::default();
         let mut leaves = 0;
-        (self.has_webhook_failed, self.found) = Default::default();
+        self.has_webhook_failed = false;
+        self.found = Assessment::default();
         self.witnessed_us = None;
         self.settings.iter_mut().for_each(|it| it.reported = Events::default());
         let is_first =

@@ -286,7 +286,7 @@ fn with_any_policy(
             let first = message::sequence(der)?.first().copied().unwrap_or(AnyRef::NULL);
             first.to_der().map_err(malformed)
         };
-        originals.push((signed(&changed)?, signed(der)?));
+        originals.push(Original { patched: signed(&changed)?, signed: signed(der)? });
     }
     Ok(changed.into())
 }

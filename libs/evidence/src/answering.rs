@@ -80,7 +80,8 @@ pub(crate) fn ask(
     db: &Db,
     name: &str,
     selection: &Selection,
-    (keys, last): (&VerifierKeys, bool),
+    keys: &VerifierKeys,
+    last: bool,
 ) -> Result<Result<Answered, Unanswered>> {
     if selection.as_of.is_some() {
         let detail =

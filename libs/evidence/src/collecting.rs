@@ -142,7 +142,7 @@ pub(crate) fn complete(
     let made = recipient.witnessed(&collection, |last| {
         let answered = match found.is_cut {
             true => Err(Unanswered::by_limit()),
-            false => ask(db, name, selection, (&keys, last))?,
+            false => ask(db, name, selection, &keys, last)?,
         };
         let note = match (&answered, found.records.iter().max_by_key(|record| record.seq)) {
             (Ok(answered), _) => answered.head.checkpoint.clone(),

@@ -73,7 +73,7 @@ impl Erase {
         if let Some(subject) = &self.subject {
             let options =
                 SubjectOptions { dry_run: !self.yes, ..self.scope.options(self.all_revisions) };
-            return subject::erase(cli, (subject, &reason), &options, output);
+            return subject::erase(cli, subject, &reason, &options, output);
         }
         if !self.yes {
             return Err(Error::invalid(format!(

@@ -37,7 +37,8 @@ impl SubjectScope {
 /// Erases the records about a person, or counts them in a dry run. Fails after the report if nothing is erased.
 pub fn erase(
     cli: &Cli,
-    (subject, reason): (&str, &str),
+    subject: &str,
+    reason: &str,
     options: &SubjectOptions,
     output: &mut Output,
 ) -> Outcome {

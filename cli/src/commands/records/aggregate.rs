@@ -98,6 +98,13 @@ impl Per {
     }
 }
 
+/// A column of the printed result.
+struct Column {
+    heading: String,
+    /// The path of the column's value in the document of a group.
+    path: String,
+}
+
 impl Aggregate {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         let filter = self.filter.as_deref().or(self.filter_argument.as_deref());
@@ -150,7 +157,7 @@ impl Aggregate {
             return Ok(());
         }
         let columns = self.columns();
-        let headings: Vec<&str> = columns.iter().map(|(heading, _)| heading.as_str()).collect();
+        let headings: Vec<&str> = columns.iter().map(|column| column.heading.as_str()).collect();
         if !output.is_terminal() {
             let mut table = csv::Writer::from_writer(output.writer());
             table.write_record(&headings).map_err(steps::Failure::from)?;
@@ -167,16 +174,16 @@ impl Aggregate {
     }
 
     /// The columns of the result.
-    fn columns(&self) -> Vec<(String, String)> {
+    fn columns(&self) -> Vec<Column> {
         let by = field_list(&self.by).into_iter().map(|field| {
             let path = format!("by.{field}");
             // Other columns have these headings.
             let is_taken = ["time", "count"].contains(&field.as_str());
-            (if is_taken { path.clone() } else { field }, path)
+            Column { heading: if is_taken { path.clone() } else { field }, path }
         });
-        let mut columns: Vec<(String, String)> = by.collect();
+        let mut columns: Vec<Column> = by.collect();
         let own = self.per.map(|_| "time").into_iter().chain(["count"]);
-        columns.extend(own.map(|name| (name.to_owned(), name.to_owned())));
+        columns.extend(own.map(|name| Column { heading: name.to_owned(), path: name.to_owned() }));
         let functions = [
             ("sum", &self.sum),
             ("min", &self.min),
@@ -186,19 +193,15 @@ impl Aggregate {
         ];
         for (function, fields) in functions {
             let names = field_list(fields).into_iter().map(|field| format!("{function}.{field}"));
-            columns.extend(names.map(|name| (name.clone(), name)));
+            columns.extend(names.map(|name| Column { heading: name.clone(), path: name }));
         }
         columns
     }
 }
 
 /// The cells of a group on a terminal. It runs no formulas, so texts need no apostrophe.
-fn shown(
-    columns: &[(String, String)],
-    group: &Document,
-    presentation: &Presentation,
-) -> Result<Vec<String>> {
-    let text = |(cell, (_, path)): (String, &(String, String))| {
+fn shown(columns: &[Column], group: &Document, presentation: &Presentation) -> Result<Vec<String>> {
+    let text = |(cell, Column { path, .. }): (String, &Column)| {
         let (function, field) = path.split_once('.').unwrap_or_default();
         let value = group.get(path)?.unwrap_or_default();
         let is_time = ["min", "max"].contains(&function)
@@ -214,14 +217,14 @@ fn shown(
 }
 
 /// The values of a group as cells of a CSV file. Null becomes an empty cell.
-fn cells(columns: &[(String, String)], group: &Document) -> Result<Vec<String>> {
+fn cells(columns: &[Column], group: &Document) -> Result<Vec<String>> {
     let value = |path: &str| {
         let value = group.get(path)?.unwrap_or_default();
         // A negative amount is not a formula. With an apostrophe, a spreadsheet could not compute with it.
         let is_amount = !path.starts_with("by.") && !Reading::Number.read(&value).is_null();
         Ok(value.as_str().filter(|_| is_amount).map_or_else(|| text_of(&value), str::to_owned))
     };
-    columns.iter().map(|(_, path)| value(path)).collect()
+    columns.iter().map(|column| value(&column.path)).collect()
 }
 
 #[cfg(test)]
@@ -252,7 +255,7 @@ mod tests {
             moment: Moment::default(),
         };
         let columns = command.columns();
-        let headings: Vec<&str> = columns.iter().map(|(heading, _)| heading.as_str()).collect();
+        let headings: Vec<&str> = columns.iter().map(|column| column.heading.as_str()).collect();
         assert_eq!(headings, ["by.count", "maker.city", "time", "count", "sum.size"]);
         let group = doc! {
             "by": { "count": 7, "maker": { "city": "=Ulm" } }, "time": "2026", "count": 2,

@@ -237,7 +237,10 @@ impl Asked {
                 [&left].into_iter().chain(&status.problems).map(String::as_str).collect();
             waiting.pause(&reasons.join("; "));
             match self.send(&Order::Show(collection.map(str::to_owned))) {
-                Ok(newer) => (status, answered) = (newer, Instant::now()),
+                Ok(newer) => {
+                    status = newer;
+                    answered = Instant::now();
+                }
                 // The next leader continues with the request.
                 Err(error)
                     if error.code() == Code::Unavailable && answered.elapsed() < SILENCE_MAX => {}
@@ -274,19 +277,27 @@ impl Asked {
 pub struct Waiting {
     format: Format,
     pause: Duration,
-    noted: (Instant, String),
+    /// When the last reason was printed, or when the wait began.
+    printed_at: Instant,
+    printed_reason: String,
 }
 
 impl Waiting {
     pub fn new(format: Format) -> Self {
-        Self { format, pause: Duration::from_millis(10), noted: (Instant::now(), String::new()) }
+        Self {
+            format,
+            pause: Duration::from_millis(10),
+            printed_at: Instant::now(),
+            printed_reason: String::new(),
+        }
     }
 
     /// Waits a little longer than the last time. Prints `reason` if it is new.
     pub fn pause(&mut self, reason: &str) {
-        if self.noted.0.elapsed() >= NOTE_EVERY && self.noted.1 != reason {
+        if self.printed_at.elapsed() >= NOTE_EVERY && self.printed_reason != reason {
             note(self.format, reason);
-            self.noted = (Instant::now(), reason.to_owned());
+            self.printed_at = Instant::now();
+            reason.clone_into(&mut self.printed_reason);
         }
         std::thread::sleep(self.pause);
         self.pause = (self.pause * 3 / 2).min(Duration::from_millis(500));

@@ -102,14 +102,13 @@ pub struct Round {
 
 impl Default for State {
     fn default() -> Self {
-        let (logs, failures, alarms, watches) = Default::default();
         State {
             version: VERSION,
             next_alarm: 1,
-            logs,
-            failures,
-            alarms,
-            watches,
+            logs: BTreeMap::new(),
+            failures: BTreeMap::new(),
+            alarms: Vec::new(),
+            watches: Watches::default(),
             delay_us: 0,
             listed_us: 0,
         }

@@ -8,6 +8,13 @@ use blockdb::{Error, Result, Timestamp};
 
 use super::{Level, Monitor, Purpose};
 
+/// Several removals from one collection, which share one message.
+struct RemovalSummary {
+    /// The description of the first one.
+    detail: String,
+    count: usize,
+}
+
 impl Monitor {
     /// The verdict of the last round, with the alarms that are still open.
     pub fn assessment(&self) -> Assessment {
@@ -114,13 +121,19 @@ impl Monitor {
                 Event::Happened(text) | Event::Released(text) => {
                     self.log(Level::Info, &format!("{name}: {text}"));
                     self.found.limit("erasures", Standing::Proven, format!("{name}: {text}"));
-                    lawful.entry(name).or_insert((text, 0)).1 += 1;
+                    lawful
+                        .entry(name)
+                        .or_insert(RemovalSummary { detail: text, count: 0 })
+                        .count += 1;
                 }
                 Event::Shortened(text) => {
                     self.log(Level::Info, &format!("{name}: {text}"));
                     self.found.limit("retention", Standing::Proven, format!("{name}: {text}"));
                 }
-                Event::Broken(text) => broken.entry(name).or_insert((text, 0)).1 += 1,
+                Event::Broken(text) => {
+                    broken.entry(name).or_insert(RemovalSummary { detail: text, count: 0 }).count +=
+                        1
+                }
                 Event::Unchecked(topic, text) => {
                     let now_us = self.memory.now_us();
                     self.memory.state.note_unchecked(&name, &[], text.clone(), now_us);
@@ -136,7 +149,7 @@ impl Monitor {
         lawful.retain(|name, _| {
             delay_us > 0 && self.options.copy.is_some() && !broken.contains_key(name)
         });
-        for (name, (mut detail, count)) in lawful {
+        for (name, RemovalSummary { mut detail, count }) in lawful {
             if count > 1 {
                 detail += &format!("; the log of the monitor has {} more", count - 1);
             }
@@ -144,7 +157,7 @@ impl Monitor {
             detail += &format!("; the copy keeps removed documents at least until {end}");
             self.memory.state.note_delayed(name, detail, now_us);
         }
-        for (name, (mut detail, count)) in broken {
+        for (name, RemovalSummary { mut detail, count }) in broken {
             if count > 1 {
                 detail += &format!("; {} later removals break a rule too", count - 1);
             }

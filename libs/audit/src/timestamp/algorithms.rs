@@ -33,7 +33,13 @@ macro_rules! curve {
 }
 
 /// The to-be-signed part of a certificate that was patched, so that webpki accepts it.
-pub type Original = (Vec<u8>, Vec<u8>);
+#[derive(Debug)]
+pub struct Original {
+    /// The bytes that webpki gets.
+    pub patched: Vec<u8>,
+    /// The bytes that the issuer has signed.
+    pub signed: Vec<u8>,
+}
 
 /// One kind of key with one kind of signature.
 #[derive(Debug)]
@@ -101,8 +107,8 @@ impl SignatureVerificationAlgorithm for Algorithm<'_> {
         message: &[u8],
         signature: &[u8],
     ) -> Result<(), InvalidSignature> {
-        let original = self.originals.iter().find(|(shown, _)| shown == message);
-        let message = original.map_or(message, |(_, signed)| signed.as_slice());
+        let original = self.originals.iter().find(|it| it.patched.as_slice() == message);
+        let message = original.map_or(message, |it| it.signed.as_slice());
         match self.verifier {
             Verifier::Ring(algorithm) => algorithm.verify_signature(key, message, signature),
             Verifier::Ecdsa(curve, hash) => {

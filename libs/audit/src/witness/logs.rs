@@ -46,7 +46,8 @@ impl Logs {
         if (!line.contains('+') || line.contains('\0')) && self.keys.add_rule(line)? {
             return Ok(());
         }
-        let (first, last) = (line.split_whitespace().next(), line.split_whitespace().next_back());
+        let first = line.split_whitespace().next();
+        let last = line.split_whitespace().next_back();
         if let Some(Ok(key)) = first.map(VerifierKey::parse) {
             if key.kind() == KeyKind::Witness {
                 // Logs can sign with the keys of witnesses too (C2SP tlog-checkpoint).

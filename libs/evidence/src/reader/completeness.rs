@@ -23,16 +23,25 @@ pub enum Completeness {
     Period(Box<PeriodVerdict>),
 }
 
+/// An answer or the proof of a period, which is valid on its own.
+struct ValidProof {
+    completeness: Completeness,
+    head: Head,
+    /// The sequence numbers of the records that need receipts.
+    proven_seqs: BTreeSet<u64>,
+}
+
 impl Completeness {
     /// Checks `answer` for a file whose receipts prove `seqs` in the log of `anchor`, each with its document.
     pub(super) fn of(
         answer: &[u8],
-        (anchor, seqs): (&Checkpoint, &BTreeSet<u64>),
+        anchor: &Checkpoint,
+        seqs: &BTreeSet<u64>,
         keys: &VerifierKeys,
         options: CheckOptions<'_>,
     ) -> Result<Completeness> {
         // An expected key is compared with each record. The query can be any filter that matches them.
-        let (completeness, head, shown) =
+        let ValidProof { completeness, head, proven_seqs } =
             match read(answer, keys, CheckOptions { key: None, ..options }) {
                 // Witnesses cosign a new map commitment some seconds later. The records are proven without it.
                 Err(error) if error.code() == Code::Unverified => {
@@ -45,8 +54,8 @@ impl Completeness {
             let detail = "it is not shown to be of the same history as the records";
             refusal(&format!("{detail}: {}", error.detail()))
         })?;
-        if let Some(seq) = shown.symmetric_difference(seqs).next() {
-            return Err(match shown.contains(seq) {
+        if let Some(seq) = proven_seqs.symmetric_difference(seqs).next() {
+            return Err(match proven_seqs.contains(seq) {
                 true => left_out(*seq),
                 false => refusal(&format!("it does not have leaf {seq}, which the file shows")),
             });
@@ -62,8 +71,8 @@ pub(super) fn absence(
     keys: &VerifierKeys,
     options: CheckOptions<'_>,
 ) -> Result<(Completeness, String)> {
-    let (completeness, head, shown) = read(answer, keys, options)?;
-    shown.first().map_or(Ok((completeness, head.checkpoint)), |seq| Err(left_out(*seq)))
+    let ValidProof { completeness, head, proven_seqs } = read(answer, keys, options)?;
+    proven_seqs.first().map_or(Ok((completeness, head.checkpoint)), |seq| Err(left_out(*seq)))
 }
 
 /// See [`Claim::earlier_position`](crate::proof::answer::Claim::earlier_position).
@@ -73,11 +82,7 @@ pub fn earlier_position(claim: &crate::proof::answer::Claim) -> Option<u64> {
 }
 
 /// Checks an answer or the proof of a period.
-fn read(
-    answer: &[u8],
-    keys: &VerifierKeys,
-    log: CheckOptions<'_>,
-) -> Result<(Completeness, Head, BTreeSet<u64>)> {
+fn read(answer: &[u8], keys: &VerifierKeys, log: CheckOptions<'_>) -> Result<ValidProof> {
     let options = AnswerOptions { log, ..AnswerOptions::default() };
     let refused = |error: Error| match error.code() {
         Code::Unverified | Code::Unsupported => error.within("the completeness proof"),
@@ -85,16 +90,24 @@ fn read(
     };
     if period::is_period(answer) {
         let verdict = period::check_period(answer, keys, options).map_err(refused)?;
-        let shown = verdict.period.records.clone();
-        return Ok((Completeness::Period(Box::new(verdict)), period::decode(answer)?, shown));
+        let proven_seqs = verdict.period.records.clone();
+        return Ok(ValidProof {
+            completeness: Completeness::Period(Box::new(verdict)),
+            head: period::decode(answer)?,
+            proven_seqs,
+        });
     }
     let verdict = check_answer(answer, keys, options).map_err(refused)?;
     if verdict.claim.question.form == Form::Totals {
         return Err(refusal("it has totals instead of records"));
     }
-    let shown = verdict.records.iter().filter(|found| found.content.is_ok());
-    let shown = shown.map(|found| found.leaf.seq).collect();
-    Ok((Completeness::Stated(Box::new(verdict)), Pieces(answer).head()?, shown))
+    let unerased = verdict.records.iter().filter(|found| found.content.is_ok());
+    let proven_seqs = unerased.map(|found| found.leaf.seq).collect();
+    Ok(ValidProof {
+        completeness: Completeness::Stated(Box::new(verdict)),
+        head: Pieces(answer).head()?,
+        proven_seqs,
+    })
 }
 
 fn left_out(seq: u64) -> Error {

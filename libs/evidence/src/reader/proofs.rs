@@ -85,7 +85,7 @@ pub fn examine<T>(
         }
     }
     let completeness = match answer {
-        Some(answer) => Completeness::of(answer, (anchor.checkpoint(), &seen), keys, options)?,
+        Some(answer) => Completeness::of(answer, anchor.checkpoint(), &seen, keys, options)?,
         None => Completeness::NotClaimed,
     };
     if let Some(error) = lack {

@@ -54,7 +54,8 @@ fn first_after_strays(
         if passed <= strays_max((hour - before).abs()) {
             first = hour;
         }
-        (before, passed) = (hour, passed + count);
+        before = hour;
+        passed += count;
     }
     Some(first)
 }

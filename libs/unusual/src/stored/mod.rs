@@ -94,6 +94,15 @@ struct Series {
     counts: BTreeMap<i64, u64>,
 }
 
+/// The result of counting the records of a query per hour.
+struct HourlyCounts {
+    groups: Vec<Series>,
+    /// The number of records without a time.
+    untimed: u64,
+    /// The values that the filter could not compare.
+    skipped: Vec<LeftOut>,
+}
+
 /// The hours to replay, numbered since 1970.
 #[derive(Clone, Copy)]
 struct Replay {
@@ -125,7 +134,8 @@ fn start_of(hour: i64) -> Timestamp {
 
 /// Finds the unusual hours of `collection`. Fails like `aggregate`, and with `too_large` if the history is too long.
 pub fn judge(collection: &Collection, question: &Question) -> Result<Judgement> {
-    let (all, untimed, left_out) = count(collection, question.records.clone(), question.since)?;
+    let HourlyCounts { groups: all, untimed, skipped: left_out } =
+        count(collection, question.records.clone(), question.since)?;
     let Some(History { oldest, newest }) = history(collection, question, &all)? else {
         return Ok(Judgement { untimed, left_out, ..Judgement::default() });
     };
@@ -189,12 +199,12 @@ fn history(
     let unfiltered;
     let mut all = matching;
     if !question.records.filter.is_empty() {
-        let (filter, by) = Default::default();
-        let records = Aggregate { filter, by, ..question.records.clone() };
+        let records =
+            Aggregate { filter: Default::default(), by: Vec::new(), ..question.records.clone() };
         unfiltered = match count(collection, records, question.since) {
             // The filter may be there to exclude records whose time cannot be read. Then only the others can be counted.
             Err(error) if error.code() == Code::InvalidArgument => None,
-            counted => Some(counted?.0),
+            counted => Some(counted?.groups),
         };
         all = unfiltered.as_deref().unwrap_or(matching);
     }
@@ -213,7 +223,7 @@ fn count(
     collection: &Collection,
     records: Aggregate,
     since: Option<Timestamp>,
-) -> Result<(Vec<Series>, u64, Vec<LeftOut>)> {
+) -> Result<HourlyCounts> {
     let mut query = records.per(Period::Hour);
     // Commit times are ordered, so the engine can skip older records.
     if let Some(since) = since.filter(|_| query.time.is_none()) {
@@ -245,7 +255,7 @@ fn count(
             None => all.push(Series { by, counts: BTreeMap::from([(hour, count)]) }),
         }
     }
-    Ok((all, untimed, tally.take()))
+    Ok(HourlyCounts { groups: all, untimed, skipped: tally.take() })
 }
 
 impl Series {

@@ -101,6 +101,14 @@ impl Activity {
     }
 }
 
+/// The newest incident of a series.
+#[derive(Clone, Debug)]
+struct LastIncident {
+    incident: Incident,
+    /// The end of the last step with an anomaly, in seconds since 1970.
+    until_s: i64,
+}
+
 /// The state of one subject. Its arrays have the order of [`Measure::ALL`].
 #[derive(Clone, Debug, Default)]
 struct Watched {
@@ -108,7 +116,7 @@ struct Watched {
     active_s: i64,
     detectors: [Option<Detector>; Measure::ALL.len()],
     /// The last incident of each series.
-    incidents: [Option<(Incident, i64)>; Measure::ALL.len()],
+    incidents: [Option<LastIncident>; Measure::ALL.len()],
 }
 
 impl Watched {
@@ -127,13 +135,17 @@ impl Watched {
                 continue;
             }
             let mut incident = Incident { subject: subject.clone(), measure, finding };
-            match last.take().filter(|(_, until_s)| is_recent(*until_s, at_s)) {
+            match last.take().filter(|it| is_recent(it.until_s, at_s)) {
                 None => begun.push(incident.clone()),
                 // A rise is described by its peak, and not by its end.
-                Some((peak, _)) if is_rise && peak.finding.seen > finding.seen => incident = peak,
+                Some(LastIncident { incident: peak, .. })
+                    if is_rise && peak.finding.seen > finding.seen =>
+                {
+                    incident = peak
+                }
                 Some(_) => {}
             }
-            *last = Some((incident, at_s + STEP_S));
+            *last = Some(LastIncident { incident, until_s: at_s + STEP_S });
         }
         begun
     }
@@ -203,9 +215,9 @@ impl Watch {
     /// The text of the alert, if an incident has not ended.
     pub fn complaint(&self, now_s: i64) -> Option<String> {
         let all = self.subjects.values().flat_map(|watched| watched.incidents.iter().flatten());
-        let mut current = all.filter(|(_, until_s)| is_recent(*until_s, now_s));
+        let mut current = all.filter(|it| is_recent(it.until_s, now_s));
         let described = current.by_ref().take(DESCRIBED_MAX);
-        let mut texts: Vec<String> = described.map(|(incident, _)| incident.to_string()).collect();
+        let mut texts: Vec<String> = described.map(|it| it.incident.to_string()).collect();
         match current.count() {
             0 => {}
             more => texts.push(format!("{more} more are in the log")),

@@ -4,7 +4,7 @@
 use blockdb::hosting::system::Field;
 use blockdb::{Code, Error, Result};
 
-use super::{Incident, Measure, SUBJECTS_MAX, Subject, Watch, Watched};
+use super::{Incident, LastIncident, Measure, SUBJECTS_MAX, Subject, Watch, Watched};
 use crate::detector::{Detector, Finding};
 
 const MAGIC: &[u8] = b"BlockDB activity 1\n";
@@ -67,7 +67,7 @@ impl Watched {
         for (detector, incident) in self.detectors.iter().zip(&self.incidents) {
             (detector.is_some(), incident.is_some()).put(out);
             detector.iter().for_each(|detector| detector.save(out));
-            if let Some((Incident { finding, .. }, until_s)) = incident {
+            if let Some(LastIncident { incident: Incident { finding, .. }, until_s }) = incident {
                 (finding.from_s, finding.to_s, *until_s).put(out);
                 (finding.seen.to_bits(), finding.usual.to_bits()).put(out);
             }
@@ -88,8 +88,10 @@ impl Watched {
                 let seen = f64::from_bits(seen);
                 let usual = f64::from_bits(usual);
                 let finding = Finding { from_s, to_s, seen, usual, is_strong: true, is_new: false };
-                *incident =
-                    Some((Incident { subject: subject.clone(), measure, finding }, until_s));
+                *incident = Some(LastIncident {
+                    incident: Incident { subject: subject.clone(), measure, finding },
+                    until_s,
+                });
             }
         }
         Some(watched)

@@ -103,7 +103,10 @@ impl Running<'_> {
             match (info.name.starts_with('_'), of_reserved.take()) {
                 (true, None) => of_reserved = Some(error),
                 (true, Some(first)) => of_reserved = Some(first.note(error.detail())),
-                (false, first) => (of_reserved, of_others) = (first, of_others.or(Some(error))),
+                (false, first) => {
+                    of_reserved = first;
+                    of_others = of_others.or(Some(error));
+                }
             }
         }
         of_reserved.or(of_others).map_or(Ok(()), Err)

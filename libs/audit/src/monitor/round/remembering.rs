@@ -208,10 +208,15 @@ impl Running<'_> {
         let wait = self.wait.get_or_insert_with(|| WitnessWait::begin(!self.db.is_embedded()));
         let signed = wait.require(&log.collection(), &self.task.options.keys, log.checkpoint());
         signed.map_err(|error| match error.code() {
-Code::Unverified if self.db.is_embedded() => Error::new(Code::Unverified, "the required witnesses have not signed its newest entries; without a server, the operator must run `blockdb witness ask` after the last write"),
-Code::Unverified if LogName::of(&log.checkpoint().origin).number > 1 => error.note("after a restore or a drop, their owners may have to accept it too"),
-_ => error,
-})
+            Code::Unverified if self.db.is_embedded() => Error::new(
+                Code::Unverified,
+                "the required witnesses have not signed its newest entries; without a server, the operator must run `blockdb witness ask` after the last write",
+            ),
+            Code::Unverified if LogName::of(&log.checkpoint().origin).number > 1 => {
+                error.note("after a restore or a drop, their owners may have to accept it too")
+            }
+            _ => error,
+        })
     }
 
     /// Reports the reserved logs that the witnesses have not signed.
