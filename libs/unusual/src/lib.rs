@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   counts of a server, every five minutes ──▶ watch ───┐
-//!   groups of `aggregate`, per hour ─────────▶ stored ──┼─▶ one Detector per series ──▶ Anomaly
+//!   groups of `aggregate`, per hour ─────────▶ stored ──┼─▶ one Detector per series ──▶ SeriesAnomaly
 //!   the series of NAB ───────────────────────▶ example ─┘
 //! ```
 //!
