@@ -141,7 +141,7 @@ impl CollectionOptions {
     }
 }
 
-/// What the user of a field needs.
+/// How strictly the field of an index or a setting is checked.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Need {
     /// The model or the schema must have the field, if there is a model.
@@ -235,7 +235,7 @@ fn look_up(model: &[String], path: &[&str]) -> Lookup {
     Lookup::Known
 }
 
-/// A source of data for serde that only notes the fields of the struct that asks it for a value.
+/// A deserializer without data. It only records the field names of the struct that is deserialized.
 struct FieldNames<'a>(&'a mut Option<Vec<String>>);
 
 impl<'de> Deserializer<'de> for FieldNames<'_> {

@@ -104,11 +104,12 @@ pub struct Descriptor {
     /// The position of the leaf that begins this log, if the recovery of a group has added it (`shard/replica/renewal.rs`). It stays
     /// known when the collection moves.
     pub recovered_seq: Option<u64>,
-    /// The incarnation before the recoveries since the collection was created or restored.
+    /// The log generation before the first recovery since the collection was created or restored.
     pub recovered_from: Option<u64>,
-    /// What imports of files have remembered.
+    /// The options that earlier file imports have saved.
     pub import_profile: Option<ImportProfile>,
-    /// The journal of the follower that owns it (`owner.rs`). A journal names itself.
+    /// The journal of the PostgreSQL follower that owns the collection (`follower_ownership.rs`). A journal names
+    /// itself.
     pub journal: Option<String>,
 }
 
@@ -353,13 +354,13 @@ impl Descriptor {
         self.predecessors.saturating_add(1)
     }
 
-    /// The incarnation with which the collection was created or restored. A recovery does not change it.
+    /// The log generation with which the collection was created or restored. A recovery does not change it.
     pub fn lineage(&self) -> u64 {
         self.recovered_from.unwrap_or(self.incarnation())
     }
 
-    /// The last part of the log's origin: the name, followed by `~` and the incarnation if earlier
-    /// logs had the same name. Collection names never contain `~`.
+    /// The last part of the log's origin: the name, followed by `~` and the log generation if earlier logs had the
+    /// same name. Collection names never contain `~`.
     pub fn log_name(&self) -> String {
         match self.incarnation() {
             1 => self.name.clone(),

@@ -63,7 +63,7 @@ pub struct IndexDescriptor {
     pub since_seq: u64,
     /// The lifecycle state.
     pub state: IndexState,
-    /// Whether it has a map.
+    /// Whether it has a map, the sorted Merkle tree from which completeness proofs are made.
     pub provable: bool,
     /// The field that this map sums up.
     pub sum: Option<String>,

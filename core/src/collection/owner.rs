@@ -1,5 +1,8 @@
-//! A follower owns its collections and its journal. Their records are written only in a transaction that also revises the journal's
-//! position, and no change of their definitions may hide the history or stop the follower.
+//! Protects the collections of a PostgreSQL follower, the process that captures the changes of a PostgreSQL
+//! database.
+//!
+//! A follower owns its collections and its journal. Their records are written only in a transaction that also
+//! updates the position in the journal. No change of their definitions may hide the history or stop the follower.
 
 use super::{Descriptor, IndexDescriptor};
 use crate::document::{Object, Value};
@@ -11,7 +14,8 @@ impl Descriptor {
         self.journal.as_ref() == Some(&self.name)
     }
 
-    /// Refuses a write, unless nobody owns the collection, or its transaction `revises` the position of the journal.
+    /// Refuses a write to an owned collection, unless `updates_journal` confirms that its transaction updates the
+    /// journal.
     #[inline]
     pub fn check_writer(&self, revises: impl FnOnce(&str) -> bool) -> Result<()> {
         if self.journal.as_deref().is_none_or(revises) {

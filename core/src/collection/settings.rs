@@ -43,7 +43,7 @@ pub struct Settings {
     pub retain_max_days: u64,
     /// Whether the Merkle log contains only salted hashes of keys, so that an erasure removes the key too (default no).
     pub personal_keys: bool,
-    /// The field that marks ended records. Scans, queries and counts leave them out.
+    /// The field that marks soft-deleted records. Scans, queries and counts leave them out.
     pub ended_field: Option<String>,
     /// The fields that always or never have columns ([`ColumnChoice`]).
     pub columns: Option<String>,
@@ -88,7 +88,7 @@ impl Settings {
         EventTime::of_settings(self.time_settings())
     }
 
-    /// Whether its revisions have the form and the times of a table of PostgreSQL. A copy of such a collection has them too.
+    /// Whether the collection holds the captured changes of a PostgreSQL table, or is a copy of such a collection.
     pub fn is_followed(&self) -> bool {
         self.ended_field.as_deref() == Some(crate::proof::answer::followed::ENDED)
     }

@@ -1,5 +1,5 @@
-//! Makes the run of any range of leaves. It merges the runs that exist within this range, and sorted pieces from the ledger for the
-//! rest. Writers and auditors use the same function, so they get the same roots.
+//! Builds the sorted run of any range of leaves. It merges the existing runs within this range, and sorted chunks
+//! from the ledger for the rest. Writers and auditors use the same function, so they get the same roots.
 
 use std::cell::Cell;
 use std::ops::Range;
@@ -17,7 +17,7 @@ use crate::proof::answer::hashes::{Secret, map_key, map_root};
 use crate::proof::answer::{Definition, Kinds, StatedMap};
 use crate::proof::{LeafKind, Positions, root_at};
 
-/// Limits of a piece, which is sorted in memory.
+/// Limits of a chunk, which is sorted in memory.
 const PIECE_LEAVES: u64 = 1 << 16;
 const PIECE_BYTES: usize = 16 << 20;
 /// Limit of the runs that are read side by side.
@@ -35,11 +35,12 @@ pub struct Builder<'a> {
     cancel: &'a dyn Cancel,
     /// The record that has caused the error `erased`: it has no document, although it is not among `erased`.
     pub missing_seq: Cell<Option<u64>>,
-    /// Whether runs are synced, also the parts of a merge. A power loss could otherwise leave a damaged file, which `verify` reports.
+    /// Whether runs are synced, also the parts of a merge. A power loss could otherwise leave a damaged file, which
+    /// `verify` reports.
     pub is_durable: bool,
 }
 
-/// A run that is merged into another one, and whether it exists only for this.
+/// A run that is merged into another one.
 type Input = (Arc<Run>, bool);
 
 impl<'a> Builder<'a> {
@@ -62,8 +63,9 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// Returns the run of the leaves `seqs`, which may be one of `known`. Others of them can be of other maps, or have entries of erased
-    /// records. A record that the map cannot contain gives `invalid_argument` or `too_large`.
+    /// Returns the run of the leaves `seqs`, which may be one of `existing`. These can also be of other maps, or
+    /// have entries of erased records. A record that the map cannot contain gives `invalid_argument` or
+    /// `too_large`.
     pub fn make(&self, seqs: Range<u64>, known: &[Arc<Run>]) -> Result<Arc<Run>> {
         let of_map = || known.iter().filter(|run| run.footer.definition == *self.definition);
         let usable: Vec<&Arc<Run>> = of_map()
@@ -101,6 +103,7 @@ impl<'a> Builder<'a> {
         self.merge(&levels.into_iter().rev().flatten().collect::<Vec<_>>())
     }
 
+    /// Derives the secret key of the map from the salt of the genesis leaf.
     fn first_key(&self) -> Result<Secret> {
         match self.ledger.read(0)?.map(|leaf| leaf.slot) {
             Some(Slot::Live { salt, .. }) => Ok(map_key(&salt, self.definition)),
@@ -162,12 +165,14 @@ impl<'a> Builder<'a> {
         let footer =
             self.footer(first.footer.key, first.seqs().start..last.seqs().end, reach, entries)?;
         let erased = footer.erased_in(self.erased);
+        // A single run that loses no entry needs only a new name.
         if inputs.len() == 1 && footer.count == first.footer.count {
             let path = self.folder.new_path(&footer.seqs, erased);
             self.folder.pool.forget(&first.path);
             self.folder.vfs().rename(&first.path, &path).during("rename", &first.path)?;
             return Ok(Arc::new(Run { erased, path, ..Run::clone(first) }));
         }
+        // Merge the inputs through a heap of their scans.
         let mut writer = Writer::new(self.folder, footer, erased)?;
         let mut heap = Vec::new();
         for run in runs() {
@@ -271,7 +276,9 @@ impl Piece<'_> {
         Ok(())
     }
 
-    /// Adds an entry that needs the document of the record at `seq`, unless this is erased. `known` may be its leaf.
+    /// Adds an entry that needs the document of the record at `seq`, unless this is erased. `replaced_by` is the
+    /// position of the next revision if the entry cancels the record, and otherwise 0. `cached_leaf` may be the
+    /// record's leaf.
     fn add_salted(&mut self, seq: u64, by: u64, known: Option<&StoredLeaf>) -> Result<()> {
         let Builder { definition, erased, .. } = *self.builder;
         self.reach = self.reach.min(seq);
@@ -304,7 +311,7 @@ impl Piece<'_> {
     }
 }
 
-/// The map that consists of `runs`, as a statement has it.
+/// The map that consists of `runs`, as a map commitment has it.
 pub fn stated(definition: &Definition, runs: &[Arc<Run>]) -> StatedMap {
     let kinds = |at: usize| Kinds(runs.iter().fold(0, |all, run| all | run.kinds[at].0));
     StatedMap {

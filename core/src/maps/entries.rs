@@ -1,4 +1,4 @@
-//! Entries in memory, and their hashes. Many are hashed side by side, which is several times as fast.
+//! The entries of a map in memory, and their hashes. Many are hashed side by side, which is several times as fast.
 
 use std::ops::Range;
 
@@ -14,14 +14,14 @@ const CHAINS_AT_ONCE: usize = 256;
 pub struct Facts {
     /// The position of the record.
     pub seq: u64,
-    /// For an ending, the position of the next revision. Otherwise 0.
+    /// If the entry cancels a replaced record, the position of the next revision. Otherwise 0.
     pub by: u64,
     /// The amount of the record.
     pub amount: Amount,
-    /// The blind, if it follows from the salt of the record. An erasure removes such an entry. Before [`Batch::hash_chains`], it is
-    /// this salt.
+    /// The secret that blinds the entry's hash, if it is derived from the salt of the record. An erasure removes
+    /// such an entry. Before [`Batch::hash_chains`], it is the salt itself.
     pub blind: Option<Secret>,
-    /// The hash of its chain.
+    /// The hash chain over the bytes of the value, from the last to the first. So a proof can reveal only a prefix.
     pub chain: Hash,
 }
 
@@ -89,7 +89,7 @@ impl Batch {
         self.items = order.into_iter().map(|at| self.items[at as usize].clone()).collect();
     }
 
-    /// Replaces the salts by the blinds of the map with `key`, and computes the chains.
+    /// Replaces the salts by the blinding secrets of the map with `key`, and computes the hash chains.
     pub fn hash_chains(&mut self, key: &Secret) {
         for items in self.items.chunks_mut(CHAINS_AT_ONCE) {
             let salt = |facts: &Facts| facts.blind.unwrap_or_default();
@@ -115,8 +115,8 @@ impl Batch {
         }
     }
 
-    /// The hashes of the entries in the tree of their run. In an index map, `counting` has the masks of the run, the position of the
-    /// first entry, and the totals before it.
+    /// The hashes of the entries in the tree of their run. Only an index map has running totals, and so
+    /// `totals_start`.
     pub(super) fn leaf_hashes(
         &self,
         counting: Option<(&Masks, u64, Totals)>,

@@ -1,4 +1,4 @@
-//! Evaluates the question of an answer on a ledger, without any map, and compares the results.
+//! Evaluates the query of an answer on a ledger, without any map, and compares the results.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -24,14 +24,14 @@ pub struct Comparison {
     pub erased: Vec<u64>,
     /// The totals of the ledger, if the answer has others.
     pub other_totals: Option<Totals>,
-    /// The ended field of the collection, and the records with it that the answer counts.
+    /// The field that marks soft-deleted records, and those records with it that the answer counts.
     pub ended: Option<(String, Vec<u64>)>,
 }
 
 /// A valid answer.
 #[derive(Debug)]
 pub struct Expected {
-    /// Its question and its statement.
+    /// Its query and its map commitment.
     pub claim: Claim,
     window: Range<Bound>,
     records: Vec<FoundRecord>,
@@ -61,6 +61,7 @@ impl Expected {
         let mut matches = BTreeMap::new();
         let mut found = Comparison::default();
         let mut ended = None;
+        // Replay the leaves to find the matches, and the last field that has marked soft-deleted records.
         for leaf in ledger.iter(0, true).take(end as usize) {
             let leaf = leaf?;
             if leaf.kind != LeafKind::Record {
@@ -83,6 +84,7 @@ impl Expected {
                 entry_of(definition, &leaf).filter(|(place, _)| self.window.contains(place));
             matches.extend(inside.map(|(_, amount)| (leaf.seq, amount)));
         }
+        // Find the matches that are soft-deleted.
         if let Some((field, is_set)) = ended.filter(|it| question.counts_ended(&it.0))
             && (is_set || is_set_again(ledger, end, &field)?)
         {
@@ -115,7 +117,7 @@ impl Expected {
         self.claim.statement.end.min(as_of.map_or(u64::MAX, |seq| seq.saturating_add(1)))
     }
 
-    /// The number of records after [`Expected::end`] that match the question, or that revise a record of the answer.
+    /// The number of records after [`Expected::end`] that match the query, or that revise a record of the answer.
     pub fn later_changes(&self, ledger: &Ledger, cancel: &dyn Cancel) -> Result<u64> {
         let matches = |leaf: &StoredLeaf| {
             entry_of(&self.claim.definition, leaf)
@@ -138,7 +140,8 @@ impl Expected {
     }
 }
 
-/// Whether a leaf from `first` on makes `field` the ended field. It can have been cleared only for an answer.
+/// Whether a leaf from `first` on makes `field` the `ended_field` again. The operator may have cleared the setting
+/// only to get an answer that counts soft-deleted records.
 fn is_set_again(ledger: &Ledger, first: u64, field: &str) -> Result<bool> {
     for leaf in ledger.iter(first, true) {
         if ended_field_of(&leaf?).flatten().as_deref() == Some(field) {
@@ -148,7 +151,7 @@ fn is_set_again(ledger: &Ledger, first: u64, field: &str) -> Result<bool> {
     Ok(false)
 }
 
-/// The ended field in the settings that `leaf` has. The outer `None` means that it has no settings.
+/// The setting `ended_field` in `leaf`. The outer `None` means that the leaf has no settings.
 fn ended_field_of(leaf: &StoredLeaf) -> Option<Option<String>> {
     let leaf =
         Some(leaf).filter(|it| [LeafKind::Genesis, LeafKind::Settings].contains(&it.kind))?;
@@ -158,7 +161,8 @@ fn ended_field_of(leaf: &StoredLeaf) -> Option<Option<String>> {
     settings.contains("revisions").then_some(field)
 }
 
-/// The place and the amount of a record. `None` if it is erased, or if the map cannot contain it, which an audit reports.
+/// The position in the map and the amount of a record. `None` if it is erased, or if the map cannot contain it,
+/// which an audit reports.
 fn entry_of(definition: &Definition, leaf: &StoredLeaf) -> Option<(Bound, Amount)> {
     if definition.is_of_keys() {
         let bytes = key_bound(std::str::from_utf8(leaf.key.as_deref()?).ok()?).bytes;

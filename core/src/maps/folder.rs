@@ -74,8 +74,9 @@ impl Folder {
         Ok(runs)
     }
 
-    /// Returns the runs that belong to `ledger`. Call this before the first run is built. Damaged files are noted for health reports.
-    /// Runs of other leaves are left out too: a power loss or a recovery has shortened the log since.
+    /// Returns the runs that belong to `ledger`. Call this before the first run is built. Damaged files are noted
+    /// for health reports. Runs of other leaves are left out too: a power loss or a recovery has shortened the log
+    /// since.
     pub fn load(&self, ledger: &Ledger) -> Result<Vec<Arc<Run>>> {
         let tiles = ledger.tiles();
         let mut runs = Vec::new();
@@ -88,7 +89,7 @@ impl Folder {
             match own {
                 Ok(run) => runs.extend(run.map(Arc::new)),
                 Err(error) if error.code() == Code::Corrupt => self.pool.damages().note(&error),
-                // The root of a short run can need leaves in an archive that is away.
+                // The root of a short run can need leaves in an archive that is unavailable.
                 Err(error) if matches!(error.code(), Code::Unsupported | Code::Unavailable) => {}
                 Err(error) => return Err(error),
             }

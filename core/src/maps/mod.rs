@@ -1,13 +1,18 @@
-//! The runs of maps as files: building them from a ledger, proving windows of them, and auditing statements.
-//! `proof/answer` has the terms and the hashes, and `shard/maps` decides when a database builds which run.
+//! The files from which completeness proofs are made.
+//!
+//! A *map* is a sorted index of a collection. It consists of *runs*, each a sorted Merkle tree over the entries of
+//! a range of leaves. A *map commitment* is the leaf that has the roots of the maps. This module builds runs from a
+//! ledger, proves ranges of them, and audits commitments. `proof/answer` has the hashes, and `shard/maps` decides
+//! when to build which run.
 //!
 //! ```text
-//!   ledger ──▶ sorted pieces ──┬─merge─▶ run ──▶ pages of an answer
-//!            smaller runs ─────┘          └────▶ root of the map ──▶ statement, or its audit
+//!   ledger ──▶ sorted chunks ──┬─merge─▶ run ──▶ pages of an answer
+//!            smaller runs ─────┘          └────▶ root of the map ──▶ commitment, or its audit
 //! ```
 //!
-//! A run follows from the log, its definition and its leaves. So no manifest names the files, each replica builds its own, and
-//! deleting one is always safe. A file never changes. Its name counts the erased records that it leaves out.
+//! A run follows from the log, its definition and its leaves. So no manifest names the files, each replica builds
+//! its own, and deleting one is always safe. A file never changes. Its name counts the erased records that it
+//! leaves out.
 
 pub mod audit;
 mod build;

@@ -1,5 +1,6 @@
-//! The pages of a run file. The file is a B-tree that is written once, children before their parents. A page has 16 entries or
-//! children, so it is also four levels of the run's Merkle tree. `docs/internals/format/maps.md` has the bytes.
+//! The pages of a run file. The file is a B-tree that is written once, children before their parents. A page has 16
+//! entries or children, so it is also four levels of the run's Merkle tree. `docs/internals/format/maps.md` has the
+//! bytes.
 
 use std::ops::Range;
 use std::path::Path;
@@ -21,7 +22,7 @@ pub const PAGE_BYTES_MAX: usize = 1 << 20;
 /// The first byte of the footer. That of another page is its height.
 pub const FOOTER: u8 = 0xff;
 
-/// A page as its parent names it.
+/// The reference to a page in its parent.
 #[derive(Clone, Debug)]
 pub struct Child {
     /// The value and the position of its first entry.
@@ -36,7 +37,8 @@ fn checksum(offset: u64, content: &[u8]) -> [u8; 4] {
     crc32c::crc32c_append(crc32c::crc32c(&offset.to_le_bytes()), content).to_le_bytes()
 }
 
-/// Appends a page that `fill` writes. `out` begins at `offset` of the file. Returns the place of the page.
+/// Appends a page that `fill` writes. `out` begins at `offset` of the file. Returns the range of the page in the
+/// file.
 pub fn frame(
     out: &mut Vec<u8>,
     offset: u64,

@@ -1,4 +1,5 @@
-//! Makes the pages of an answer from the runs of a map. A neighbour is cut as early as its proof allows.
+//! Makes the pages of an answer (a completeness proof) from the runs of a map. Of an entry next to the queried
+//! range, a page reveals only the shortest prefix that proves its position.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -24,7 +25,7 @@ const PAGE_BYTES: usize = 2 << 20;
 const ENTRY_BYTES: usize = 80;
 const LEAF_BYTES: usize = 800;
 
-/// Answers one question from one statement.
+/// Answers one query from one map commitment.
 pub struct MapProver<'a> {
     /// The log.
     pub ledger: &'a Ledger,
@@ -34,7 +35,7 @@ pub struct MapProver<'a> {
     pub erasures: &'a Erasures,
     /// The runs of the map. There is at least one.
     pub runs: &'a [Arc<Run>],
-    /// The question.
+    /// The query.
     pub question: &'a Question,
     /// Limit of the records of a page. A key with more revisions gets a page of its own, which skips them.
     pub records_max: usize,

@@ -143,7 +143,7 @@ impl<'r> Reader<'r> {
         Ok((number << PAGE_LEVELS) + below.count() as u64)
     }
 
-    /// The page with the entry at `position`, and its place there.
+    /// The page with the entry at `position`, and the index of the entry in this page.
     pub fn entry(&self, position: u64) -> Result<(Rc<Node>, usize)> {
         let page = self.page(0, position >> PAGE_LEVELS)?;
         let at = position as usize % PAGE_ITEMS;

@@ -1,4 +1,4 @@
-//! One run file: its name and its footer.
+//! The file of one sorted run of a map: its name and its footer.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -14,12 +14,12 @@ use crate::proof::answer::hashes::{Masks, Secret};
 use crate::proof::answer::{Definition, Kinds};
 use crate::proof::{Hash, Positions};
 
-/// What is known of a run before its entries are written.
+/// The description of a run. It is known before the entries are written.
 #[derive(Clone, Debug)]
 pub struct Footer {
     /// Its map.
     pub definition: Definition,
-    /// The key of this map. With it, new runs do not need the first leaf, which may be archived.
+    /// The secret key of this map. With it, new runs do not need the first leaf, which may be archived.
     pub key: Secret,
     /// Its leaves.
     pub seqs: Range<u64>,
@@ -38,13 +38,13 @@ pub struct Run {
     pub footer: Footer,
     /// The kinds of values in each field.
     pub kinds: Vec<Kinds>,
-    /// The number of erased positions within its reach when it was made.
+    /// The result of [`Footer::erased_in`] when the run was built.
     pub erased: u64,
     /// The file.
     pub path: PathBuf,
     /// The length of the file.
     pub bytes: u64,
-    /// The highest page, and its height. Pages with entries have the height 0.
+    /// The root of the B-tree.
     pub(super) top: (Child, u8),
     pub(super) pool: Arc<FilePool>,
 }
@@ -65,7 +65,8 @@ pub(super) fn header(owner: [u8; 16]) -> FileHeader {
     FileHeader { kind: FileKind::Run, owner, number: 0 }
 }
 
-/// The name of a file. No two files of a folder have the same `serial`, so a reader never meets another file than it expects.
+/// The name of a file. No two files of a folder have the same `serial`, so a reader never meets another file than
+/// it expects.
 pub(super) fn name(seqs: &Range<u64>, erased: u64, serial: u64) -> String {
     format!("{:012}_{:012}_{erased}_{serial}.run", seqs.start, seqs.end)
 }

@@ -41,7 +41,8 @@ pub struct Writer<'f> {
 }
 
 impl<'f> Writer<'f> {
-    /// Begins a run that leaves out `erased` positions. The caller adds all entries except the two sentinels, in order.
+    /// Begins a run that leaves out `erased` positions. The caller adds all entries except the two sentinels, in
+    /// order.
     pub fn new(folder: &'f Folder, footer: Footer, erased: u64) -> Result<Self> {
         folder.create()?;
         let path = folder.new_path(&footer.seqs, erased);
@@ -85,7 +86,7 @@ impl<'f> Writer<'f> {
         if self.out.len() >= WRITE_BYTES { self.write() } else { Ok(()) }
     }
 
-    /// Completes the file. If it `is_kept`, a power loss can remove it but not damage it.
+    /// Completes the file. With `should_sync`, a power loss can remove it but not damage it.
     pub fn finish(mut self, is_kept: bool) -> Result<Run> {
         self.batch.push(&SENTINELS[1], *self.sentinels.get(1).1);
         self.put_batch();

@@ -7,8 +7,8 @@ use crate::limits::PROJECTION_FIELDS_MAX;
 
 /// The fields of a document to return. An empty list returns all fields.
 ///
-/// `$key` and the other own values are part of every record. They are allowed here but have no effect;
-/// if only they are named, the document is empty.
+/// `$key` and the other metadata are part of every record. They are allowed here but have no effect. If only they
+/// are named, the document is empty.
 ///
 /// ```
 /// use blockdb::internals::collection::query::Projection;

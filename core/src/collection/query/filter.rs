@@ -84,7 +84,10 @@ pub(super) enum Test {
     Element(Box<Element>),
     /// `$exists`: true if the value must exist and not be null, false for the opposite.
     Exists(bool),
-    /// A range on the event time: the value is on this side of a moment, in nanoseconds since 1970.
+    /// A comparison of the event time with an instant, in nanoseconds since 1970.
+    ///
+    /// The `Debug` text of this variant is part of a cursor's query hash. A new name in it invalidates open
+    /// cursors.
     Moment(Side, i128, Arc<EventTime>),
     /// The value, or an element of it, cannot be used by a query. Users cannot write this test.
     Unfit(Unfit),
@@ -178,7 +181,7 @@ impl Filter {
         self.0.check(source, Some(doubt))
     }
 
-    /// Whether the filter needs a field of the document. Otherwise the record's own values are sufficient.
+    /// Whether the filter needs a field of the document. Otherwise the record's metadata is sufficient.
     pub fn needs_document(&self) -> bool {
         self.searches_all_texts() || self.targets_any(|target| target.field().is_some())
     }
@@ -319,7 +322,7 @@ impl Node {
         })
     }
 
-    /// Whether `wanted` accepts one of the nodes that contain no others.
+    /// Whether `predicate` accepts one of the nodes that contain no others.
     fn conditions_any(&self, wanted: &impl Fn(&Node) -> bool) -> bool {
         match self {
             Node::And(nodes) | Node::Or(nodes) => nodes.iter().any(|it| it.conditions_any(wanted)),
@@ -439,8 +442,8 @@ impl Test {
         })
     }
 
-    /// Whether one of the values at a path is accepted. `$exists: false` is the negation of `$exists: true`, so all values
-    /// must be null.
+    /// Whether one of the values at a path is accepted. `$exists: false` is the negation of `$exists: true`, so all
+    /// values must be null.
     #[inline]
     fn accepts_any(&self, reached: &Reached<'_>) -> bool {
         match (self, reached) {
@@ -463,6 +466,7 @@ impl Test {
         self.accepts_itself(value) || elements.iter().any(|element| self.accepts_itself(element))
     }
 
+    /// Whether the value itself is accepted. The elements of an array are not examined.
     fn accepts_itself(&self, value: &Value) -> bool {
         match self {
             Test::Equals(operand) => {

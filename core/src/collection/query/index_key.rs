@@ -199,8 +199,8 @@ impl IndexFields {
         actor.filter(|_| self.actor_position().is_some()).into()
     }
 
-    /// The keys of a document if values in the objects of arrays count as missing, as in indexes of earlier versions. Also
-    /// returns whether there are such values.
+    /// The keys of a document if values in the objects of arrays count as missing, as in indexes of earlier
+    /// versions. Also returns whether there are such values.
     fn direct_keys(&self, document: &Object, actor: &Value) -> Result<(IndexKeys, bool)> {
         let mut has_elements = false;
         let direct = |field: &IndexField| match field.reached(document, actor) {

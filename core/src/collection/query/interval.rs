@@ -1,8 +1,8 @@
 //! Intervals of encoded values, and the corresponding key ranges of an index.
 //!
-//! The bounds of an interval are *cuts*: positions before or after all keys with a given prefix. No
-//! encoding is a prefix of another, so a cut is always between two values. It stays correct when
-//! further fields follow, and it can be reversed by complementing its bytes for descending fields.
+//! A *boundary* of an interval is a position before or after all keys with a given prefix. No encoding is a prefix
+//! of another, so a boundary is always between two values. It stays correct when further fields follow, and it can
+//! be reversed by complementing its bytes for descending fields.
 
 mod doubt;
 
@@ -90,7 +90,7 @@ impl Cut {
         Cut { bytes, after: true }
     }
 
-    /// The cut as a key of an index: the smallest key after it, below `prefix`.
+    /// The boundary as an index key: the smallest key after it, if the earlier fields have the encoding `prefix`.
     fn under(&self, prefix: &[u8]) -> Vec<u8> {
         let bytes = [prefix, &self.bytes].concat();
         if self.after { after_prefix(bytes) } else { bytes }
@@ -108,7 +108,7 @@ impl Cut {
     }
 }
 
-/// The values between two cuts, or a single value (a point).
+/// The values between two boundaries, or a single value (a point).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Interval {
     lower: Cut,
@@ -203,10 +203,10 @@ pub(super) fn intersect(a: &[Interval], b: &[Interval]) -> Vec<Interval> {
     out
 }
 
-/// The indexed values that a test accepts, as sorted, disjoint intervals. For an index without
-/// arrays, this is equivalent to the test. For an index with arrays, every record that passes the
-/// test has an entry in these intervals, and every record with such an entry passes the test,
-/// except for `$exists: false`. Neither holds for the values in the [`doubtful`] intervals.
+/// The indexed values that a test accepts, as sorted, disjoint intervals. For an index without arrays, this is
+/// equivalent to the test. For an index with arrays, every record that passes the test has an entry in these
+/// intervals, and every record with such an entry passes the test, except for `$exists: false`. Neither holds for
+/// the values in the [`recheck_intervals`].
 pub(super) fn of_test(test: &Test) -> Vec<Interval> {
     match test {
         Test::Equals(value) => point(value).into_iter().collect(),

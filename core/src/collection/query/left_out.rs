@@ -1,8 +1,8 @@
 //! The values that a query could not compare, sort or add: their warnings, and the filters that count
 //! them.
 //!
-//! A query only notices whether it has met such a value, which costs little. If it has, each [`Subject`] is counted by a
-//! query of its own (`shard/read/find/doubts.rs`). So the number does not depend on indexes and columns.
+//! A query only notices whether it has met such a value, which costs little. If it has, each [`Subject`] is counted
+//! by a query of its own (`shard/read/find/doubts.rs`). So the number does not depend on indexes and columns.
 
 mod advice;
 pub(crate) mod names;
@@ -18,17 +18,18 @@ use crate::document::Value;
 use crate::error::Result;
 use crate::limits::{NOTED_FIELDS_MAX, SORT_FIELDS_MAX};
 
-/// One use of a field for which values can be unfit.
+/// A follow-up query that counts the skipped values of one field, and from which a warning is made.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Subject {
     /// The field as the query names it.
     pub path: FieldPath,
-    /// The stored values that are unfit.
+    /// The class of stored values that the query cannot use.
     unfit: Unfit,
     /// The records to count.
     pub filter: Filter,
+    /// Whether the field is sorted in descending order. The advice in the warning keeps this direction.
     is_descending: bool,
-    /// Whether the query has met no value of the field. If its name is wrong, the entry counts exactly 0 records.
+    /// Whether the query has met no value of the field. If its name is wrong, the warning counts exactly 0 records.
     pub is_absent: bool,
 }
 
@@ -38,7 +39,7 @@ impl Subject {
         Subject { path: path.clone(), unfit, filter, is_descending: false, is_absent: false }
     }
 
-    /// The values for which `target` is null, if it is a reading such as `$number(size)`.
+    /// The values for which `target` is null, if it is a conversion such as `$number(size)`.
     pub fn of_reading(target: &Target, among: &Filter) -> Option<Self> {
         let path = target.field()?;
         let filter = Filter(Node::and([unfit::unread(path)?, among.0.clone()]));
@@ -91,7 +92,7 @@ impl Subject {
         subjects
     }
 
-    /// Filters that find unfit values in the parts of an index that a query with `filter` does not read.
+    /// Filters that find type mismatches in the parts of an index that a query with `filter` does not read.
     pub fn probes(filter: &Filter, index: &IndexFields) -> Vec<Filter> {
         let probe = |(path, tests): (FieldPath, Vec<Test>)| {
             let earlier = &index.fields()[..index.position(&path)?];
@@ -106,7 +107,7 @@ impl Subject {
         filter.typed_tests().into_iter().filter_map(probe).collect()
     }
 
-    /// The entry for a query that has met an unfit value, if none is among the `examined` newest records.
+    /// The warning for a query that has met a type mismatch, if none is among the `examined` newest records.
     pub fn uncounted(&self, examined: u64) -> Warning {
         let message = format!(
             "the filter may have left out older records whose values it cannot compare; only the newest {examined} were examined"
@@ -114,7 +115,7 @@ impl Subject {
         Warning::new(Warning::UNFIT_VALUES, self.path.as_str(), message)
     }
 
-    /// The entry for `count` records, one of which is `example`.
+    /// The warning for `count` records, one of which is `example`.
     pub fn describe(&self, count: u64, is_exact: bool, example: &impl Source) -> Result<Warning> {
         let stored = unfit::stored(&self.path).filter(|_| self.unfit == Unfit::Any);
         let value = example.field(stored.as_ref().unwrap_or(&self.path))?.into_value();
@@ -132,11 +133,12 @@ impl Subject {
     }
 }
 
-/// Notices sort fields whose texts are amounts or times, but do not have their order.
+/// Detects sort fields whose texts are amounts or times, but whose characters sort in another order.
 #[derive(Debug, Default)]
 pub(crate) struct Notations {
-    /// The position of a sort field, the class of a value, and the first notation of this class.
+    /// The first notation of each class of values in each sort field.
     first: Vec<(usize, Unfit, Option<String>)>,
+    /// The sort fields, by position, and the classes whose values may be sorted wrongly.
     mixed: Vec<(usize, Unfit)>,
     /// For each sort field, whether a record had a value.
     has_value: [bool; SORT_FIELDS_MAX],
@@ -162,7 +164,7 @@ impl Notations {
         Ok(())
     }
 
-    /// The sort fields that can have unfit values among the matches of `filter`.
+    /// The probes for the sort fields that can have type mismatches among the matches of `filter`.
     pub fn subjects(&self, sort: &Sort, filter: &Filter) -> Vec<Subject> {
         let mut subjects = Vec::new();
         for (at, key) in sort.fields().iter().enumerate() {
@@ -180,8 +182,8 @@ impl Notations {
     }
 }
 
-/// The class of an amount or a time, and a name for its notation. Values in one notation are sorted correctly. It is `None`
-/// if even those are not, or if other lengths are likely.
+/// The class of an amount or a time, and a name for its notation. Values in one notation are sorted correctly. It
+/// is `None` if even those are not, or if other lengths are likely.
 fn notation(value: &Value) -> Option<(Unfit, Option<String>)> {
     let text = match value {
         Value::Int(_) | Value::Float(_) => return Some((Unfit::Amounts, Some(String::new()))),

@@ -3,14 +3,14 @@
 //!
 //! ```text
 //!   JSON object ── Filter::parse ──▶ Filter ─┐
-//!   ["-size"] ──── Sort::parse ────▶ Sort  ──┼─ plan ──▶ Plan { access, residual, sorted, … }
-//!   indexes, Statistics ─────────────────────┘             │
+//!   ["-size"] ──── Sort::parse ────▶ Sort  ──┼─ plan ──▶ QueryPlan { access, residual, sorted, … }
+//!   indexes, statistics ─────────────────────┘             │
 //!                                                          ▼ the caller reads records and calls:
 //!   document ── IndexFields::keys ──▶ index entries     Filter::check   whether a record matches
 //!                 (order::encode)                       Sort::key       its position in the order
 //!                                                       Projection      the fields to return
-//!                                                       Cursor          the start of the next page
-//!                                                       Groups          the values of each group
+//!                                                       QueryCursor     the start of the next page
+//!                                                       Aggregator      the values of each group
 //! ```
 //!
 //! This module reads no files, clocks or tables. Statistics are provided through a trait, and the

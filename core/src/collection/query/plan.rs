@@ -2,17 +2,17 @@
 //! which direction, and which conditions remain to be checked.
 //!
 //! ```text
-//!  filter ─▶ conjunction ─┬─ own::drafts    key points, key range, ledger
-//!                         ├─ words::draft   per word index: the keys of the words
-//!                         └─ index::drafts  per index: equality prefix, lists as points, one range,
-//!                                 │         then the order of the remaining entries
+//!  filter ─▶ conjunction ─┬─ primary   key points, key range, ledger
+//!                         ├─ words     per word index: the keys of the words
+//!                         └─ index     per index: equality prefix, lists as points, one range,
+//!                                 │    then the order of the remaining entries
 //!                                 ▼
-//!                           cost::cheapest  by statistics ─▶ Plan
+//!                           cost::cheapest  of these candidates, by statistics ─▶ QueryPlan
 //! ```
 //!
-//! Every draft is correct: executing its [`Access`], [`Plan::residual`], [`Plan::sorted`] and
-//! [`Plan::runs`] gives the same records. Estimates are used only to choose between drafts, so a
-//! wrong estimate costs time but never changes the result.
+//! Every candidate plan is correct: executing its [`Access`], [`Plan::residual`], [`Plan::sorted`] and
+//! [`Plan::runs`] gives the same records. Estimates are used only to choose between candidates, so a wrong estimate
+//! costs time but never changes the result.
 
 mod conjunction;
 mod cost;
@@ -46,16 +46,16 @@ pub struct IndexStat<'a> {
     pub id: usize,
     /// Its fields.
     pub fields: &'a IndexFields,
-    /// Whether the index is unique. Values in the objects of arrays may still be repeated, because earlier versions did not
-    /// check them.
+    /// Whether the index is unique. Values in the objects of arrays may still be repeated, because earlier versions
+    /// did not check them.
     pub unique: bool,
     /// Whether records without any of the fields are omitted.
     pub sparse: bool,
     /// Whether any entry may come from an array. False must be certain, because the order and
     /// completeness of results depend on it. True for a word index, in which a record also has several entries.
     pub holds_arrays: bool,
-    /// Whether a record may have the [`OVERFLOW_KEY`](super::index_key::OVERFLOW_KEY) instead of its values. False must be
-    /// certain.
+    /// Whether a record may have the [`OVERFLOW_KEY`](super::index_key::OVERFLOW_KEY) instead of its values. False
+    /// must be certain.
     pub has_overflow: bool,
     /// The approximate number of entries.
     pub entries: u64,
@@ -141,7 +141,8 @@ pub enum Access {
         index: usize,
         /// The keys of the records.
         lookup: Lookup,
-        /// The approximate number of entries with the prefixes of `lookup`. Many of them are read before the first record.
+        /// The approximate number of entries with the prefixes of `lookup`. Many of them are read before the first
+        /// record.
         prefix_entries: u64,
         /// The range of the ledger.
         range: LedgerRange,
@@ -185,7 +186,7 @@ pub struct Plan {
     /// [`super::Sort`] instead.
     pub runs: Option<Runs>,
     /// Whether `residual` can be checked without the document: for an index with
-    /// [`super::IndexEntry`] only, otherwise with the record's own values.
+    /// [`super::IndexEntry`] only, otherwise with the record's metadata.
     pub covered: bool,
     /// The approximate number of entries or records to read.
     pub estimate: u64,
@@ -231,8 +232,9 @@ pub fn plan_count(filter: &Filter, indexes: &[IndexStat<'_>], statistics: &dyn S
     cost::cheapest(drafts, Aim::Count, statistics)
 }
 
-/// Selects the plan for values of all matching records. Also returns whether the values are read from index entries and not
-/// from records. This needs an index for which `has_values` returns true, and a filter that its entries can decide.
+/// Selects the plan for values of all matching records. Also returns whether the values are read from index entries
+/// and not from records. This needs an index for which `has_values` returns true, and a filter that its entries can
+/// decide.
 pub fn plan_values(
     filter: &Filter,
     has_values: &dyn Fn(&IndexFields) -> bool,

@@ -1,12 +1,13 @@
-//! A set of byte strings that numbers them in the order of their arrival: the keys of groups, or the values of a column. A
-//! query can fill it with millions, so they share one buffer, and the memory for several of them is fetched at once.
+//! A set of byte strings that numbers them in the order of their arrival: the keys of groups, or the values of a
+//! column. A query can fill it with millions, so they share one buffer, and the memory for several of them is
+//! fetched at once.
 
 use std::hash::{BuildHasher, RandomState};
 use std::hint::{black_box, select_unpredictable};
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// The strings that are worth fetching together.
+/// The number of strings whose memory is prefetched together.
 const BATCH: usize = 64;
 /// Smaller sets stay in the processor's cache, even if a query fills dozens in turn.
 const CACHED_SLOTS: usize = 1 << 9;
@@ -140,7 +141,8 @@ impl ByteSet {
         }
     }
 
-    /// Reads the memory that inserting strings with these hashes will need. In these short loops, no read waits for another one.
+    /// Reads the memory that inserting strings with these hashes will need. In these short loops, no read waits for
+    /// another one.
     fn prefetch(&self, hashes: &[u64]) {
         if self.slots.len() <= CACHED_SLOTS || self.list.len() == 0 {
             return;
@@ -149,6 +151,7 @@ impl ByteSet {
         let mask = self.slots.len() - 1;
         let all = &mut all[..hashes.len()];
         all.copy_from_slice(hashes);
+        // Each item is first a hash, then the likely position of its string, and then the end of this string.
         for own in all.iter_mut() {
             let [first, second] = [0, 1].map(|step| self.slots[(*own as usize + step) & mask]);
             let slot = select_unpredictable(first & !POSITION == tag(*own), first, second);
@@ -211,7 +214,7 @@ fn tag(hash: u64) -> u32 {
     (hash >> 32) as u32 & !POSITION
 }
 
-/// Compares the encodings of numbers without a call.
+/// Compares short strings, such as the encodings of numbers, without a call to `memcmp`.
 #[inline]
 fn is_same(a: &[u8], b: &[u8]) -> bool {
     match a.len() {

@@ -32,7 +32,7 @@ pub trait Source {
     fn is_committed(&self) -> bool {
         true
     }
-    /// The values of a field, or one of the record's own. Missing ones are null.
+    /// The values of a field, or of metadata such as `$key`. Missing ones are null.
     fn values(&self, target: &Target) -> Result<Reached<'_>> {
         Ok(Reached::One(Cow::Owned(match target {
             Target::Key => self.key()?.into(),

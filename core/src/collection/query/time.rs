@@ -1,5 +1,5 @@
-//! The event time of a collection: the field that says when an event happened, and how its values are read. Filters, sorts,
-//! periods and legal holds all read them here. Documents stay as they were written.
+//! The event time of a collection: the field that says when an event happened, and how its values are read.
+//! Filters, sorts, periods and legal holds all read them here. Documents stay as they were written.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -44,7 +44,8 @@ pub struct EventTime {
 }
 
 impl EventTime {
-    /// Checks the settings. `format` has the notation of `strftime`. Without a zone, times without an offset are in UTC.
+    /// Checks the settings. `format` has the notation of `strftime`. Without a zone, times without an offset are in
+    /// UTC.
     pub fn new(field: &str, format: Option<&str>, zone: Option<&str>) -> Result<Self> {
         let field = FieldPath::parse(field).map_err(|it| it.note("it was given as time_field"))?;
         format.map(check_format).transpose()?;
@@ -93,8 +94,8 @@ impl EventTime {
         argument("$time", name).unwrap_or(name) == self.field.as_str()
     }
 
-    /// Whether sorts, minima and maxima of `target` compare times. The field itself keeps the order of its index, unless it
-    /// has a format.
+    /// Whether sorts, minima and maxima of `target` compare times. The field itself keeps the order of its index,
+    /// unless it has a format.
     pub(super) fn orders(&self, target: &Target) -> bool {
         self.is_named_by(target) && (self.has_format() || target.field() != Some(&self.field))
     }
@@ -136,7 +137,8 @@ impl EventTime {
         time.is_ok_and(|it| self.zone.to_datetime(it).time() == jiff::civil::Time::midnight())
     }
 
-    /// Whether it is unknown on which side of `moment` an event is: `value` is not a time, or a day with the moment inside.
+    /// Whether it is unknown on which side of `moment` an event is: `value` is not a time, or a day with the moment
+    /// inside.
     pub(super) fn cannot_compare(&self, value: &Value, moment: i128) -> bool {
         // As a timestamp, the end of a day is its last microsecond.
         let has_inside = |(first, last): (i128, i128)| first < moment && moment < last - 1000;
@@ -268,14 +270,14 @@ pub(super) fn in_utc(time: DateTime) -> i128 {
     time.duration_since(EPOCH).as_nanos()
 }
 
-/// Whether a text is the beginning of a time in ISO 8601 format, such as `2026-03`. It has its place among such times.
+/// Whether a text is a prefix of a time in ISO 8601 format, such as `2026-03`. It sorts correctly among such times.
 pub(super) fn is_beginning(text: &str) -> bool {
     let fits = |(own, usual): (u8, u8)| own == usual || own.is_ascii_digit() && usual == b'0';
     text.bytes().zip("0000-00-00T00:00:00".bytes()).all(fits)
 }
 
-/// Whether a text begins with a date whose year comes last, such as `14.03.2026` or `10/Oct/2026`. The order of such texts
-/// is not that of their times.
+/// Whether a text begins with a date whose year comes last, such as `14.03.2026` or `10/Oct/2026`. The order of
+/// such texts is not that of their times.
 pub(super) fn has_year_last(text: &str) -> bool {
     if !text.starts_with(|first: char| first.is_ascii_digit()) {
         return false;

@@ -53,7 +53,7 @@ impl Warning {
         }
     }
 
-    /// The warning about the history in the collection `name`.
+    /// The warning that the PostgreSQL history in the collection `name` may not cover the requested period.
     pub(crate) fn of_doubt(doubt: Doubt, name: &str) -> Warning {
         Warning {
             since: doubt.period().since.map(|it| it.to_string()),
@@ -79,12 +79,12 @@ impl Warning {
 pub struct Tally(Arc<Mutex<Vec<Warning>>>);
 
 impl Tally {
-    /// Removes and returns the entries. Those of a query arrive at the end of its result.
+    /// Removes and returns the warnings. Those of a query arrive at the end of its result.
     pub fn take(&self) -> Vec<Warning> {
         std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Adds those entries that it does not have yet.
+    /// Adds those warnings that it does not have yet.
     pub fn add(&self, entries: impl IntoIterator<Item = Warning>) {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         for entry in entries {

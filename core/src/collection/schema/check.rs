@@ -12,7 +12,7 @@ use super::order::{self, Number};
 use crate::document::{Object, Timestamp, Value};
 use crate::limits::{SCHEMA_CHECK_STEPS_MAX, SCHEMA_UNIONS_DEEP_MAX};
 
-/// Checks `value`, which is at `path`, with node `at`.
+/// Checks `value`, which is at `path`, with the node `node_id`.
 pub(super) fn check(
     nodes: &[Node],
     at: NodeId,
@@ -77,7 +77,7 @@ impl Checker<'_> {
         }
     }
 
-    /// Whether node `at` accepts `value`.
+    /// Whether the node `node_id` accepts `value`.
     fn accepts(&mut self, at: NodeId, value: &Value, out: &mut Findings) -> bool {
         let is_large = matches!(value, Value::Array(_) | Value::Object(_));
         let place = (at, std::ptr::from_ref(value).addr());

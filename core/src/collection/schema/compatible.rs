@@ -60,8 +60,7 @@ pub(super) fn compare(older: Side<'_>, newer: Side<'_>) -> Vec<Violation> {
     comparison.findings.into_violations()
 }
 
-/// A pair of nodes and how it was reached: the previous step, the field (`None` for any item and
-/// any unnamed field), and the keyword to report if the newer node accepts nothing.
+/// A pair of an older and a newer node, and how the comparison has reached it.
 struct Step<'n> {
     pair: (NodeId, NodeId),
     from: Option<(usize, Option<&'n str>, &'static str)>,

@@ -1,5 +1,5 @@
-//! Compiles parts into nodes. This is the subset construction (Rabin and Scott, "Finite automata
-//! and their decision problems", 1959), with keywords instead of letters: each set of parts that
+//! Compiles subschemas into nodes. This is the subset construction (Rabin and Scott, "Finite automata
+//! and their decision problems", 1959), with keywords instead of letters: each set of subschemas that
 //! can apply to one value together becomes one node. The number of sets can grow exponentially if a
 //! `$ref` and `properties` are in the same schema, so the work is counted, and schemas beyond the
 //! limit are refused.
@@ -21,9 +21,9 @@ pub(super) struct Nodes {
     pub(super) list: Vec<Node>,
     /// The root node.
     pub(super) root: NodeId,
-    /// For each part with a default, the node that is created from this part only.
+    /// For each subschema with a default, the node that is created from this subschema only.
     pub(super) of_defaults: Vec<(PartId, NodeId)>,
-    /// For each edge with a default (node, index), the part that contains the default.
+    /// The edges that have a default.
     pub(super) filled_from: Vec<(NodeId, usize, PartId)>,
 }
 
@@ -56,11 +56,11 @@ pub(super) fn compile(parts: &[Part<'_>]) -> Result<Nodes> {
 
 struct Maker<'p, 's> {
     parts: &'p [Part<'s>],
-    /// Marks the parts that are already in the current set, with the number of the set.
+    /// For each subschema, the `visit_number` of the last traversal that has reached it.
     marks: Vec<u64>,
     mark: u64,
     index: HashMap<Arc<[PartId]>, NodeId>,
-    /// The parts from which each node was created.
+    /// The subschemas from which each node was created.
     sets: Vec<Arc<[PartId]>>,
     nodes: Vec<Node>,
     filled_from: Vec<(NodeId, usize, PartId)>,
@@ -77,7 +77,7 @@ impl Maker<'_, '_> {
         )
     }
 
-    /// The node for the parts `starts` and all parts that they refer to. Parts without any rule are
+    /// The node for the subschemas `starts` and all subschemas that they refer to. Subschemas without any rule are
     /// omitted. The order of the others is kept, because the nearest default is used.
     fn node_of(&mut self, starts: &[PartId]) -> Result<NodeId> {
         self.mark += 1;
@@ -186,7 +186,7 @@ impl Maker<'_, '_> {
         (0..length).map(|index| self.node_of(&at_index(index))).collect()
     }
 
-    /// A part and all parts that apply together with it, in order.
+    /// A subschema and all subschemas that apply together with it, in order.
     fn with_others(&mut self, part: PartId) -> Result<Vec<PartId>> {
         self.mark += 1;
         let mut found = Vec::new();
@@ -213,7 +213,7 @@ impl Maker<'_, '_> {
             if *rule != "additionalProperties" && together.iter().any(|at| parts[*at].never) {
                 refused_by = *rule;
             }
-            // The default of the part itself, or of the first part that applies together with it:
+            // The default of the subschema itself, or of the first subschema that applies together with it:
             // the nearest is used.
             if *rule == "properties" && default.is_none() {
                 default = together.into_iter().find(|at| parts[*at].default.is_some());

@@ -1,4 +1,5 @@
-//! The fields that a schema declares, for checking the names in a declaration. A field counts if any member of a union has it.
+//! The fields that a schema declares, for checking the names in a declaration. A field counts if any member of a
+//! union has it.
 
 use std::collections::BTreeSet;
 
@@ -69,7 +70,7 @@ impl<'s> DeclaredFields<'s> {
         Lookup::Known
     }
 
-    /// The parts that can apply to a value of the parts `open`, or to its items.
+    /// The subschemas that can apply to a value of the subschemas `open`, or to its items.
     fn applying(&self, mut open: Vec<PartId>) -> Vec<&Part<'s>> {
         let mut found = BTreeSet::new();
         while let Some(at) = open.pop() {
@@ -83,7 +84,7 @@ impl<'s> DeclaredFields<'s> {
     }
 }
 
-/// Whether the part decides which fields an object has. `{"type": "object"}` does, because it allows all.
+/// Whether the subschema decides which fields an object has. `{"type": "object"}` does, because it allows all.
 fn describes_fields(part: &Part<'_>) -> bool {
     let is_any_object = part.typed == Kinds::OBJECT && part.in_place().next().is_none();
     !part.properties.is_empty() || part.additional.is_some() || is_any_object

@@ -30,7 +30,7 @@ pub(super) fn fill_document(
 /// The source of the values to fill in.
 trait Source {
     type Refusal;
-    /// The value for the field of edge `at` of `node`, at nesting level `depth`.
+    /// The value for the field of the edge `edge_index` of `node`, at nesting level `depth`.
     fn take(&mut self, node: NodeId, at: usize, depth: usize) -> Result<Filling, Self::Refusal>;
 }
 
@@ -205,7 +205,7 @@ impl Stop {
 struct Completer<'n, 'p, 's> {
     nodes: &'n [Node],
     parts: &'p [Part<'s>],
-    /// The part that contains the default of an edge.
+    /// The subschema that contains the default of an edge.
     from: HashMap<(NodeId, usize), PartId>,
     /// The completed defaults; `None` while one is being completed.
     done: HashMap<(PartId, NodeId), Option<Result<Filling, Stop>>>,

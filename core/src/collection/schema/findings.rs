@@ -120,7 +120,7 @@ impl Findings {
         }
     }
 
-    /// An error with the message `what` and the list of violations.
+    /// An error with this `message` and the list of violations.
     pub(super) fn into_error(self, code: Code, what: &str) -> Error {
         Error::new(code, format!("{what}: {}", self.sentence())).with_errors(self.list)
     }
@@ -130,7 +130,7 @@ impl Findings {
     }
 }
 
-/// The text of `what`, truncated to `chars_max` characters. The rest is never generated.
+/// The text of `value`, truncated to `chars_max` characters. The rest is never generated.
 pub(super) fn shorten(what: impl Display, chars_max: usize) -> String {
     let mut short = Short { text: String::new(), left: chars_max };
     if write!(short, "{what}").is_err() {

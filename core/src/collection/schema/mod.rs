@@ -1,11 +1,11 @@
 //! Schemas: the required structure of a collection's documents, in a subset of JSON Schema 2020-12.
 //!
 //! ```text
-//!   source ──parse──▶ parts ──reference──▶ parts ──compile──▶ nodes ──default──▶ Schema
-//!   (Object)     one per schema        $ref resolved     one per value     defaults completed
+//!   source ──parse──▶ subschemas ──reference──▶ subschemas ──compile──▶ nodes ──defaults──▶ Schema
+//!   (Object)          as written               $ref resolved       one per value      defaults completed
 //!
-//!   document ──default──▶ with its defaults ──check──▶ the same document, or every violation
-//!   older, newer ──compatible──▶ documents that only the older one accepts
+//!   document ──defaults──▶ with its defaults ──validate──▶ the same document, or every violation
+//!   older, newer ──compatibility──▶ documents that only the older one accepts
 //! ```
 //!
 //! A schema is compiled once and is then immutable. Invariants:

@@ -1,4 +1,4 @@
-//! The nodes of a compiled schema. Several parts of a schema can apply to the same value, because a
+//! The nodes of a compiled schema. Several subschemas of a schema can apply to the same value, because a
 //! `$ref` may have sibling keywords. They are merged into one node, so exactly one node is
 //! responsible for each value of a document, and a check visits each value once. Nodes refer to
 //! each other by index; a recursive schema is a cycle.
@@ -74,7 +74,7 @@ pub(super) struct Union {
     pub(super) nodes: Vec<NodeId>,
 }
 
-/// The `patternProperties` of one part, with its `additionalProperties`.
+/// The `patternProperties` of one subschema, with its `additionalProperties`.
 #[derive(Clone, Debug)]
 pub(super) struct Patterned {
     pub(super) patterns: Vec<(Arc<Pattern>, NodeId)>,

@@ -16,10 +16,10 @@ use super::subject::MARK;
 use crate::document::{Object, Value};
 use crate::sorting::ColdSort;
 
-/// The parts of a source, the root first.
+/// The subschemas of a source, the root first.
 pub(super) struct Parts<'s> {
     pub(super) list: Vec<Part<'s>>,
-    /// Where a pointer leads.
+    /// The subschema at each location, for resolving JSON pointers.
     pub(super) children: HashMap<Place<'s>, PartId>,
 }
 
@@ -42,7 +42,7 @@ struct Reader<'s, 'f> {
 
 impl<'s> Reader<'s, '_> {
     fn read(&mut self, at: PartId, source: &'s Object) {
-        // Store each keyword in the part `at`. An invalid value is recorded as a fault, and the
+        // Store each keyword in the subschema `at`. An invalid value is recorded as a fault, and the
         // loop continues.
         for (word, value) in source.iter() {
             match word {
@@ -315,7 +315,7 @@ impl<'s> Reader<'s, '_> {
     }
 }
 
-/// The kinds that a valid `type` admits.
+/// The types that a valid `type` admits.
 fn kinds_of_type(value: &Value) -> Option<Kinds> {
     match value {
         Value::String(word) => Kinds::of_type(word),

@@ -1,4 +1,4 @@
-//! One schema as written: an object or boolean in the source, with its keywords. A part stores its
+//! One schema as written: an object or boolean in the source, with its keywords. A subschema stores its
 //! position, from which a JSON pointer is built for errors. The pointer is built only when needed,
 //! because long names would otherwise be copied for every schema below them.
 
@@ -11,7 +11,7 @@ use super::order::Number;
 use super::pattern::Pattern;
 use crate::document::Value;
 
-/// The index of a part in reading order. The root is 0.
+/// The index of a subschema in reading order. The root is 0.
 pub(super) type PartId = usize;
 
 /// The position of a schema below one keyword.
@@ -25,7 +25,7 @@ pub(super) enum Step<'s> {
     Index(usize),
 }
 
-/// The parent part, the keyword, and the position below it.
+/// The parent subschema, the keyword, and the position below it.
 pub(super) type Place<'s> = (PartId, &'static str, Step<'s>);
 
 /// The values of `enum`, sorted by `order::compare`, or the value of `const`.
@@ -79,7 +79,7 @@ pub(super) struct Part<'s> {
     pub(super) not: Option<PartId>,
     /// The text of `$ref`.
     pub(super) reference_text: Option<&'s str>,
-    /// The part to which `$ref` refers. It is set after all parts are read.
+    /// The subschema to which `$ref` refers. It is set after all subschemas are read.
     pub(super) reference: Option<PartId>,
     pub(super) default: Option<Arc<Value>>,
     /// Whether the value identifies a person (`subject.rs`).
@@ -87,7 +87,7 @@ pub(super) struct Part<'s> {
 }
 
 impl Part<'_> {
-    /// Whether the part itself, without the parts that apply together with it, has no rules and no
+    /// Whether the subschema itself, without the subschemas that apply together with it, has no rules and no
     /// defaults.
     pub(super) fn is_blank(&self) -> bool {
         !self.never
@@ -113,18 +113,18 @@ impl Part<'_> {
             && self.not.is_none()
     }
 
-    /// The parts that always apply together with this one.
+    /// The subschemas that always apply together with this one.
     pub(super) fn together(&self) -> impl DoubleEndedIterator<Item = PartId> {
         self.reference.into_iter().chain(self.all_of.iter().copied())
     }
 
-    /// All parts that may apply to the same value as this one.
+    /// All subschemas that may apply to the same value as this one.
     pub(super) fn in_place(&self) -> impl Iterator<Item = PartId> {
         let unions = self.any_of.iter().chain(&self.one_of).copied();
         self.together().chain(unions).chain(self.not)
     }
 
-    /// The parts that apply to the field `name`, each with its keyword.
+    /// The subschemas that apply to the field `name`, each with its keyword.
     pub(super) fn children(&self, name: &str) -> Vec<(PartId, &'static str)> {
         let by_name = |(other, _): &(Arc<str>, PartId)| super::order::compare_names(other, name);
         let named = self.properties.binary_search_by(by_name).ok();
@@ -139,7 +139,7 @@ impl Part<'_> {
     }
 }
 
-/// The position of a part as a JSON pointer (RFC 6901).
+/// The position of a subschema as a JSON pointer (RFC 6901).
 pub(super) struct Pointer<'p, 's>(pub(super) &'p [Part<'s>], pub(super) PartId);
 
 impl fmt::Display for Pointer<'_, '_> {

@@ -44,7 +44,7 @@ pub(in crate::collection) struct Patterns<'s> {
     known: HashMap<&'s str, Result<Arc<Pattern>, String>>,
     budget: usize,
     bytes_left: usize,
-    /// What has the patterns, for messages.
+    /// `schema` or `filter`, for error messages.
     owner: &'static str,
 }
 

@@ -51,9 +51,9 @@ pub(super) fn resolve(parts: &mut Parts<'_>, faults: &mut Findings) {
 /// A walk along all references that stay at the same value: `$ref`, `allOf`, `anyOf`, `oneOf`,
 /// `not`.
 struct Walk {
-    /// The length of the longest chain that starts at each part.
+    /// The length of the longest chain that starts at each subschema.
     height: Vec<usize>,
-    /// Whether a part is on a cycle. If cycles share parts, at least one of them is found.
+    /// Whether a subschema is on a cycle. If cycles share subschemas, at least one of them is found.
     returns: Vec<bool>,
     has_circle: bool,
 }
@@ -63,7 +63,7 @@ impl Walk {
         let count = parts.list.len();
         let mut walk =
             Walk { height: vec![0; count], returns: vec![false; count], has_circle: false };
-        // The position of each part on the current path, and whether it is finished.
+        // The position of each subschema on the current path, and whether it is finished.
         let mut place = vec![usize::MAX; count];
         let mut done = vec![false; count];
         for start in 0..count {
@@ -104,7 +104,7 @@ fn quoted(text: &str) -> String {
     format!("\"{}\"", shorten(text, VIOLATION_FOUND_CHARS_MAX - 2))
 }
 
-/// The part to which a reference refers, or a description of the expected text.
+/// The subschema to which a reference refers, or a description of the expected text.
 fn target(parts: &Parts<'_>, text: &str) -> Result<PartId, &'static str> {
     const LOCAL: &str = "a reference into this schema: # or #/ and a JSON pointer";
     const SYNTAX: &str = "a JSON pointer: ~ only in ~0 and ~1, % only before two hex digits of \

@@ -1,10 +1,10 @@
 //! The fields that name the person whom a document is about. A schema marks them with `"x-subject": true`.
 //!
-//! A document is walked together with the parts of the schema. So a mark can be behind `$ref` and in unions, and a
-//! schema can be recursive. The document need not be valid, because it can be older or newer than the schema.
+//! A document is walked together with the subschemas of the schema. So a mark can be behind `$ref` and in unions,
+//! and a schema can be recursive. The document need not be valid, because it can be older or newer than the schema.
 //!
-//! As in queries, a dot in a name can also separate two names. So the marks of `{"a.b": …}` and of `{"a": {"b": …}}` apply to
-//! documents of both forms.
+//! As in queries, a dot in a name can also separate two names. So the marks of `{"a.b": …}` and of
+//! `{"a": {"b": …}}` apply to documents of both forms.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -18,13 +18,13 @@ use crate::error::{Error, Result};
 /// The annotation.
 pub(super) const MARK: &str = "x-subject";
 
-/// A declared field whose name has matched up to a dot: the rest of its name, and its part.
+/// A declared field whose name has matched up to a dot: the rest of its name, and its subschema.
 type Begun<'m> = (&'m str, PartId);
 
 /// The marks of one schema.
 pub struct SubjectMarks<'s> {
     parts: Vec<Part<'s>>,
-    /// For each part, whether a mark can be reached from it. The walk skips the other parts.
+    /// For each subschema, whether a mark can be reached from it. The walk skips the other subschemas.
     leads_to_mark: Vec<bool>,
     /// Whether a declared name has a dot.
     has_dotted_names: bool,
@@ -59,7 +59,8 @@ impl<'s> SubjectMarks<'s> {
         routes.into_iter().flatten().any(|route| self.covers_route(route))
     }
 
-    /// Names a mark of this schema that `newer` lacks: by the dotted path of its field, or else by its place in the schema.
+    /// Names a mark of this schema that `newer` lacks: by the dotted path of its field, or else by its place in the
+    /// schema.
     pub fn missing_in(&self, newer: Option<&SubjectMarks<'_>>) -> Option<String> {
         let (fields, others) = self.marks();
         let is_kept = |path: &String| newer.is_some_and(|newer| newer.covers(path));
@@ -73,7 +74,7 @@ impl<'s> SubjectMarks<'s> {
     fn marks(&self) -> (Vec<String>, Vec<String>) {
         let mut fields = Vec::new();
         let mut reached = BTreeSet::new();
-        // A part is visited once for each field of the document that leads to it, so recursive schemas end.
+        // A subschema is visited once for each field of the document that leads to it, so recursive schemas end.
         let mut visited = BTreeSet::new();
         let mut open = VecDeque::from([(0, 0, String::new())]);
         while let Some((at, field, path)) = open.pop_front() {
@@ -104,7 +105,7 @@ impl<'s> SubjectMarks<'s> {
     fn covers_route(&self, route: Route<'_>) -> bool {
         let object = Value::Object(Object::new());
         let text = Value::String(String::new());
-        // The parts for each rest of the route, by its length. So each rest is visited once.
+        // The subschemas for each rest of the route, by its length. So each rest is visited once.
         let mut open = BTreeMap::from([(route.text().len(), (route, vec![0]))]);
         let mut is_marked = false;
         while let Some((_, (route, first))) = open.pop_last() {
@@ -124,8 +125,8 @@ impl<'s> SubjectMarks<'s> {
         is_marked
     }
 
-    /// `first` are the parts that the parent value assigns to `value`, and `begun` the names that continue in it. The depth of
-    /// documents limits the recursion.
+    /// Visits the marked values in `value`. `assigned` are the subschemas that its parent assigns to it, and
+    /// `partial_names` the dotted names that continue in it. The depth of documents limits the recursion.
     fn walk(
         &self,
         first: Vec<PartId>,
@@ -173,8 +174,8 @@ impl<'s> SubjectMarks<'s> {
         }
     }
 
-    /// Follows the declared names along the words between the dots of `name`, from an object with the parts `applied`.
-    /// Returns the parts of the names that end with it, and the names that continue in its value.
+    /// Follows the declared names along the words between the dots of `name`, from an object with the subschemas
+    /// `applied`. Returns the subschemas of the names that end with it, and the names that continue in its value.
     fn across_dots<'m>(
         &'m self,
         applied: &[PartId],
@@ -207,7 +208,7 @@ impl<'s> SubjectMarks<'s> {
         (parts, begun)
     }
 
-    /// Returns `open` with all parts that apply to the same value, as far as they lead to a mark.
+    /// Returns `open` with all subschemas that apply to the same value, as far as they lead to a mark.
     fn applied(&self, mut open: Vec<PartId>, value: &Value) -> Vec<PartId> {
         let mut applied = Vec::new();
         while let Some(at) = open.pop() {
@@ -250,7 +251,7 @@ impl<'s> SubjectMarks<'s> {
     }
 }
 
-/// For each part, whether it is marked or the walk can reach a marked part from it.
+/// For each subschema, whether it is marked or the walk can reach a marked subschema from it.
 fn leading_to_marks(parts: &[Part<'_>]) -> Vec<bool> {
     let mut users = vec![Vec::new(); parts.len()];
     for (at, part) in parts.iter().enumerate() {
@@ -294,7 +295,8 @@ pub(super) fn check_marks(source: &Object, parts: &[Part<'_>]) -> Result<()> {
     Ok(())
 }
 
-/// Whether the part accepts a type that can contain an identifier. The limit on references in a row limits the recursion.
+/// Whether the subschema accepts a type that can contain an identifier. The limit on references in a row limits the
+/// recursion.
 fn can_identify(parts: &[Part<'_>], at: PartId, known: &mut [Option<bool>]) -> bool {
     if let Some(can) = known[at] {
         return can;

@@ -1,5 +1,6 @@
-//! Reads a log for an audit. It finds statements and erasures, and checks the rules without which a right map would give wrong
-//! answers. For example, two revisions that replace the same record would take its amount from a sum twice.
+//! Reads a log for an audit. It finds map commitments and erasures, and checks the rules without which a correct
+//! map would give wrong answers. For example, two revisions that replace the same record would subtract its amount
+//! from a sum twice.
 
 use crate::disk::fields::fields;
 use crate::document::Document;
@@ -13,13 +14,13 @@ use crate::proof::{Erasure, Hash, LeafKind, Positions, root_at};
 /// Leaves between two checks of `cancel`.
 const STEP: u64 = 4096;
 
-/// What an audit keeps of the leaves that it has read.
+/// The stored summary of the leaves that an audit has read.
 #[derive(Debug, Default)]
 pub struct Seen {
     /// The number of these leaves, and their root.
     size: u64,
     root: Hash,
-    /// The end of the last statement among them.
+    /// The end of the last commitment among them.
     pub stated_end: u64,
     /// The positions of their erasures.
     erasure_seqs: Vec<u64>,
@@ -32,7 +33,7 @@ pub struct Seen {
 
 fields!(Seen { size, root, stated_end, erasure_seqs, replaced, fault_seq, fault });
 
-/// A log as far as it was read.
+/// The state of a scan through the log.
 #[derive(Debug, Default)]
 pub struct Log {
     pub seen: Seen,
@@ -40,11 +41,11 @@ pub struct Log {
     pub erasures: Vec<(u64, Erasure)>,
     /// The records that they name.
     pub erased: Positions,
-    /// For each expiry among them, the records that have expired so far, and the last leaf that was named so far.
+    /// The running totals after each of these erasures that is an expiry.
     expiries: Vec<(u64, u64)>,
 }
 
-/// The leaf that was read at `seq`, which is inside the ledger.
+/// Returns the leaf that was read at `seq`, or `corrupt` if the ledger lacks it.
 pub fn leaf(read: Option<StoredLeaf>, seq: u64) -> Result<StoredLeaf> {
     read.ok_or_else(|| Error::new(Code::Corrupt, format!("the ledger lacks leaf {seq}")))
 }
@@ -65,7 +66,8 @@ impl Log {
         Ok(erasure)
     }
 
-    /// Finds erasures that `facts` pass off as expiry.
+    /// Returns a fault if `claims` count more expired records than the log has. This would disguise erasures as
+    /// expiry.
     fn check_facts(&self, facts: &LogFacts, reader: &mut LedgerReader) -> Result<Option<String>> {
         let Some((records, until)) = facts.expired else { return Ok(None) };
         let is_true = match self.expiries.get(self.expiries.partition_point(|it| it.0 < records)) {
@@ -97,12 +99,12 @@ impl Log {
         Ok(Log { seen, erasures, erased, ..log })
     }
 
-    /// Why no statement of the first `end` leaves can be right.
+    /// Why no commitment of the first `end` leaves can be valid.
     pub fn fault_before(&self, end: u64) -> Option<&str> {
         Some(&*self.seen.fault).filter(|fault| !fault.is_empty() && self.seen.fault_seq < end)
     }
 
-    /// Reads the new leaves. Returns the positions of those that are statements, or can be.
+    /// Reads the new leaves. Returns the positions of those that are commitments, or can be.
     pub fn read(&mut self, ledger: &Ledger, cancel: &dyn Cancel) -> Result<Vec<u64>> {
         let leaves = ledger.iter(self.seen.size, false);
         let mut statements = Vec::new();

@@ -1,8 +1,8 @@
-//! Audits statements: builds their runs again from the ledger, and compares the roots. Only this proves that a map leaves
-//! nothing out.
+//! Audits map commitments: builds their runs again from the ledger, and compares the roots. Only this proves that a
+//! map leaves nothing out.
 //!
-//! The audit first reads the new leaves, and checks what maps rely on (`log.rs`). It then takes their statements in order. Each
-//! uses the runs of the one before it, so a statement costs little more than its new leaves.
+//! The audit first reads the new leaves, and checks what maps rely on (`log.rs`). It then takes their commitments
+//! in order. Each uses the runs of the one before it, so a commitment costs little more than its new leaves.
 
 mod log;
 
@@ -25,14 +25,16 @@ use log::{Log, Seen};
 /// The file with the progress of an audit that continues.
 const PROGRESS: &str = "audit";
 
-/// The result for one statement.
+/// The result for one commitment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Finding {
-    /// Its maps are those of the log. After [`Finding::Unchecked`], this names each map of that statement that is right.
+    /// Its maps are those of the log. After [`Finding::Unchecked`], this names each map of that commitment that is
+    /// valid.
     Right(Audited),
-    /// The statement at this position is false, for this reason.
+    /// The commitment at this position is invalid, for this reason.
     Wrong(u64, String),
-    /// The statement at this position could not be checked. An operator can cause this on purpose, so it proves nothing.
+    /// The commitment at this position could not be checked. An operator can cause this on purpose, so it proves
+    /// nothing.
     Unchecked(u64, String),
 }
 
@@ -41,20 +43,22 @@ pub struct Audit<'a> {
     ledger: &'a Ledger,
     folder: &'a Folder,
     cancel: &'a dyn Cancel,
-    /// Whether an erasure names a position. A database removes documents also while the erasure's leaf is in no block yet.
+    /// Whether an erasure names a position. A database removes documents also while the erasure's leaf is in no
+    /// block yet.
     pub is_erased: &'a dyn Fn(u64) -> bool,
+    /// Whether the runs are kept for a later audit, and so must be durable.
     is_continued: bool,
     log: Log,
     runs: Vec<Arc<Run>>,
-    /// The records that the first erasures of the log name, the number of these erasures, and their count of records.
+    /// The erasures before the end of the commitment that is being audited.
     erased: (Positions, usize, u64),
     /// A record that was erased before the audit could read it.
     lost_seq: Option<u64>,
 }
 
 impl<'a> Audit<'a> {
-    /// An audit from the first leaf, whose runs are in the empty `folder`. `cancel` is checked between steps, and ends the audit
-    /// with an error.
+    /// An audit from the first leaf, whose runs are in the empty `folder`. `cancel` is checked between steps, and
+    /// ends the audit with an error.
     pub fn new(ledger: &'a Ledger, folder: &'a Folder, cancel: &'a dyn Cancel) -> Self {
         let (log, runs, erased) = Default::default();
         Audit {
@@ -92,8 +96,9 @@ impl<'a> Audit<'a> {
         })
     }
 
-    /// Reads the new leaves, and audits their statements. The maps are built only for those that `is_wanted` accepts by their position.
-    /// The others are left out of the result, unless they are false for another reason.
+    /// Reads the new leaves, and audits their commitments. The maps are built only for those that `is_wanted`
+    /// accepts by their position. The others are left out of the result, unless they are invalid for another
+    /// reason.
     pub fn run(&mut self, is_wanted: &dyn Fn(u64) -> bool) -> Result<Vec<Finding>> {
         let mut findings = Vec::new();
         for seq in self.log.read(self.ledger, self.cancel)? {
@@ -120,7 +125,7 @@ impl<'a> Audit<'a> {
                 .is_le()
                 .then(|| builder.make(run.seqs(), std::slice::from_ref(run)))
             {
-                // The next statement builds it again.
+                // The next commitment builds it again.
                 Some(Err(error)) if error.code() == Code::Corrupt => {}
                 made => kept.extend(made.transpose()?),
             }
@@ -147,7 +152,7 @@ impl<'a> Audit<'a> {
 
     fn audit(&mut self, seq: u64, is_wanted: bool) -> Result<Vec<Finding>> {
         let wrong = |why: String| Ok(vec![Finding::Wrong(seq, why)]);
-        // Read and decode the statement.
+        // Read and decode the commitment.
         let leaf = log::leaf(self.ledger.read(seq)?, seq)?;
         let Some(body) = leaf.body() else { return wrong("its body is withheld".to_owned()) };
         let statement = match Statement::of_leaf(leaf.kind, seq, &body) {
@@ -183,7 +188,7 @@ impl<'a> Audit<'a> {
         if !is_wanted {
             return Ok(Vec::new());
         }
-        // Rebuild each map, and keep only the runs of the maps that this statement has.
+        // Rebuild each map, and keep only the runs of the maps that this commitment has.
         let mut findings = Vec::new();
         let mut right_maps = Vec::new();
         for (at, map) in (0..).zip(&statement.maps) {
@@ -195,7 +200,7 @@ impl<'a> Audit<'a> {
         self.runs
             .retain(|run| statement.maps.iter().any(|map| map.definition == run.footer.definition));
         self.folder.keep_only(&self.runs)?;
-        // One wrong map makes the statement wrong. If a map could not be checked, the right ones
+        // One invalid map makes the commitment invalid. If a map could not be checked, the valid ones
         // are reported one by one.
         let mut encoded = Vec::new();
         leaf.encode(self.ledger.collection(), &mut encoded)?;
@@ -218,7 +223,7 @@ impl<'a> Audit<'a> {
         })
     }
 
-    /// Builds one map of the statement at `seq`. Returns `None` if it is right.
+    /// Builds one map of the commitment at `seq`. Returns `None` if it is valid.
     fn audit_map(&mut self, seq: u64, map: &StatedMap) -> Result<Option<Finding>> {
         let definition = &map.definition;
         let erased = &self.erased.0;
@@ -234,7 +239,7 @@ impl<'a> Audit<'a> {
                 ),
             )
         };
-        // Without kept runs, each statement would read the ledger up to the same record.
+        // Without kept runs, each commitment would read the ledger up to the same record.
         let is_lost_again =
             |lost: &u64| !self.is_continued && !definition.is_of_keys() && !erased.contains(*lost);
         if let Some(lost) = self.lost_seq.filter(is_lost_again) {
@@ -258,14 +263,14 @@ impl<'a> Audit<'a> {
             };
             run.map(|run| runs.push(run))
         });
-        // Keep the new runs for the next statement, in place of those that they cover.
+        // Keep the new runs for the next commitment, in place of those that they cover.
         let found = stated(definition, &runs);
         let lost = builder.missing_seq.get();
         let made_end = found.ends.last().copied().unwrap_or(0);
         self.runs
             .retain(|run| run.footer.definition != *definition || run.seqs().start >= made_end);
         self.runs.extend(runs);
-        // Compare the maps. A missing document makes the statement wrong unless an erasure explains
+        // Compare the maps. A missing document makes the commitment invalid unless an erasure explains
         // it.
         Ok(match (made, lost) {
             (Ok(()), _) => (found != *map && !bug!("audit_trusts_roots")).then(|| {

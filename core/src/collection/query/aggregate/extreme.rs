@@ -1,7 +1,8 @@
-//! The lowest or highest value of a field. Amounts are compared as numbers and times as moments, also if they are texts.
+//! The lowest or highest value of a field. Amounts are compared as numbers and times as instants, also if they are
+//! texts.
 //!
-//! No single order has these properties and also keeps the order of other texts. So each kind of value has its own winner,
-//! and the order of sorts decides between them. The result does not depend on the order of the records.
+//! No single order has these properties and also keeps the order of other texts. So each kind of value has its own
+//! winner, and the order of sorts decides between them. The result does not depend on the order of the records.
 
 use std::cmp::Ordering;
 
@@ -67,7 +68,7 @@ pub(super) fn rank(value: &Value) -> Value {
 pub(super) struct Extreme(Vec<(Kind, Value)>);
 
 impl Extreme {
-    /// Adds a value. `wanted` is the order of a winner to the others. Returns how much the memory has grown.
+    /// Adds a value. `winning_order` is `Less` for a minimum and `Greater` for a maximum. Returns the added memory.
     pub fn add(&mut self, kind: Kind, value: &Value, wanted: Ordering) -> u64 {
         match self.0.iter_mut().find(|(of, _)| *of == kind) {
             Some((_, known)) if kind.compare(value, known) == wanted => {
@@ -89,7 +90,8 @@ impl Extreme {
         other.0.iter().map(|(kind, value)| self.add(*kind, value, wanted)).sum()
     }
 
-    /// Whether a text has won by its characters against amounts or times, or against other dates.
+    /// Whether a text was compared by its characters with amounts, times or other dates. The result then gets a
+    /// warning.
     pub fn is_doubtful(&self) -> bool {
         let other = self.0.iter().find(|(kind, _)| *kind == Kind::Other);
         other

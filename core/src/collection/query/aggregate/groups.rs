@@ -1,13 +1,13 @@
 //! The groups of an aggregation in memory. Several workers can add to them at the same time.
 //!
 //! ```text
-//!   records ─────────▶ Adder ── a batch of keys, ──▶ Partitions ── end of a pass ──▶ Ranking ──▶ documents
-//!   rows of columns ─▶ (one for   with what each     (small tables,                  (the rows within
-//!                      each worker)    one adds      each with a lock)                the limit)
+//!   records ─────────▶ GroupWriter ── a batch of ──▶ GroupPartitions ── end of a pass ──▶ TopGroups ──▶ documents
+//!   rows of columns ─▶ (one for       keys and       (small tables,                       (the rows within
+//!                      each worker)   their values   each with a lock)                    the limit)
 //! ```
 //!
-//! Each group exists once, so the memory of the groups does not grow with the number of workers. No function depends on the
-//! order of its values, so neither does the result.
+//! Each group exists once, so the memory of the groups does not grow with the number of workers. No function
+//! depends on the order of its values, so neither does the result.
 
 mod added;
 mod adder;
@@ -47,13 +47,13 @@ pub struct Groups<'a> {
     bytes_max: u64,
     /// Workers add under the shared lock. Dropping partitions needs the exclusive one.
     partitions: RwLock<Partitions>,
-    /// The results of earlier passes, and their memory.
+    /// The result rows of earlier passes.
     ranking: Ranking<'a>,
     /// The estimated memory of the rows in `ranking`.
     rows_bytes: u64,
 }
 
-/// The value of a record for the argument `list`. Refuses values in the objects of an array.
+/// The only value of `target` in a record. Refuses values in the objects of an array. The error names `argument`.
 fn value_of<'s>(source: &'s impl Source, target: &Target, list: &str) -> Result<Cow<'s, Value>> {
     match source.values(target)? {
         Reached::One(value) => Ok(value),
@@ -77,7 +77,7 @@ fn unusable(what: &str, wanted: &str, value: &Value, source: &impl Source) -> Er
 }
 
 impl<'a> Groups<'a> {
-    /// No records. A pass may use `bytes_max` of memory, and `workers` compute its results.
+    /// Starts without records. A pass may use `bytes_max` of memory, and `workers` compute its results.
     pub fn new(aggregation: &'a Aggregation, workers: Workers, bytes_max: u64) -> Self {
         let mut partitions = Partitions::new(aggregation);
         if aggregation.is_total() {
@@ -104,7 +104,8 @@ impl<'a> Groups<'a> {
         self.partitions.get_mut().change_total(|table| table.counts.fill(count));
     }
 
-    /// Adds the record with the lowest or highest value of the function at `at` to the only group, in the order of sorts.
+    /// Adds the record with the lowest or highest value of the function at `at` to the only group, in the order of
+    /// sorts.
     pub(crate) fn add_extreme(&mut self, at: usize, source: &impl Source) -> Result<()> {
         let measure = &self.aggregation.measures[at];
         self.partitions.get_mut().change_total(|table| -> Result<()> {
@@ -119,7 +120,8 @@ impl<'a> Groups<'a> {
         Ok(self.finish_among(&Filter::all())?.0)
     }
 
-    /// Like [`Groups::finish`]. Also returns the fields whose values may have been left out, among the matches of `filter`.
+    /// Like [`Groups::finish`]. Also returns probes for the fields whose values may have been skipped among the
+    /// matches of `filter`.
     pub(crate) fn finish_among(mut self, filter: &Filter) -> Result<(Vec<Document>, Vec<Subject>)> {
         let Partitions { group_share, value_share, .. } = self.partitions.get_mut();
         if group_share.next().is_some() || value_share.next().is_some() {
@@ -131,10 +133,11 @@ impl<'a> Groups<'a> {
         self.end_groups()?;
         let mut rows = std::mem::take(&mut self.ranking.rows);
         rows.sort_unstable_by(Row::compare);
+        // Collect the probes from which the caller computes the warnings.
         let Aggregation { times, measures, limit, .. } = self.aggregation;
         let mut has_untimed = limit.is_some_and(|limit| rows.len() as u64 >= limit);
         let event_time = times.as_ref().and_then(|times| times.calendar.event_time.as_ref());
-        // Days are only looked for if each hour or minute begins at midnight.
+        // The field may have dates without a time only if each returned hour or minute begins at midnight.
         let mut of_days =
             event_time.filter(|_| times.as_ref().is_some_and(|it| it.calendar.divides_days()));
         for row in rows.iter().take_while(|_| event_time.is_some()) {
@@ -230,8 +233,8 @@ fn decoded(bytes: &mut &[u8]) -> Result<Value> {
         .ok_or_else(|| Error::new(Code::Internal, "a value of a group cannot be decoded"))
 }
 
-/// The encodings of the different elements other than null. A value that is not an array is its own element. Without any
-/// element, the record belongs to the group of null.
+/// The encodings of the distinct elements other than null. A value that is not an array is its own element. Without
+/// any element, the record belongs to the group of null.
 fn elements(reached: &Reached<'_>) -> Vec<Vec<u8>> {
     let encode = |value: &Value| {
         let mut encoded = Vec::new();
@@ -248,7 +251,7 @@ fn elements(reached: &Reached<'_>) -> Vec<Vec<u8>> {
     if elements.is_empty() { vec![encode(&Value::Null)] } else { elements }
 }
 
-/// Sets a field of the object `list`. The names are nested, as in documents.
+/// Sets a field in the object `section` of the result. The names are nested, as in documents.
 fn put(result: &mut Object, list: &str, names: &[&str], value: Value) {
     let mut object = result;
     for name in std::iter::once(list).chain(names[..names.len() - 1].iter().copied()) {

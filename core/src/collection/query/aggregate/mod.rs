@@ -3,7 +3,7 @@
 //! ```text
 //!   Aggregate (as callers write it) ── Aggregation::parse ──▶ Aggregation
 //!                                                                │
-//!   records or index entries ── Adder::add ───▶ Groups ── Groups::finish ──▶ one document per group
+//!   records or index entries ── GroupWriter::add ─────────▶ Aggregator ── finish ──▶ one document per group
 //! ```
 //!
 //! A group is identified by the encoding of its values ([`order`](super::order)). So 12 and 12.0 are one group, and null
@@ -224,7 +224,8 @@ impl Measure {
         Measure { function, target, name, time }
     }
 
-    /// How `min` and `max` compare a value. The record's own texts, such as its key, are only texts.
+    /// How `min` and `max` compare a value. Metadata of the record, such as its key, is never parsed as a number or
+    /// a time.
     fn kind_of(&self, value: &Value) -> Kind {
         if self.target.field().is_some() { Kind::of(value) } else { Kind::Other }
     }
@@ -318,7 +319,7 @@ impl Aggregation {
         self.by.is_empty() && self.times.is_none()
     }
 
-    /// The fields that are read of each record. They include its own values, such as `$key`.
+    /// The fields that are read of each record. They include its metadata, such as `$key`.
     pub fn targets(&self) -> impl Iterator<Item = &Target> {
         let measured = self.measures.iter().map(|measure| &measure.target);
         self.by.iter().chain(self.times.iter().map(|times| &times.target)).chain(measured)

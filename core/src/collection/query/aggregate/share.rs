@@ -1,5 +1,5 @@
-//! Shares of the groups, and of the different values in them. A hash assigns each group and each value to a *partition*,
-//! and a share is a range of partitions. If not all fit into memory, the records are read once for each share.
+//! Ranges of hash partitions. A hash assigns each group and each distinct value to a partition. If not all
+//! partitions fit into memory, the records are read once for each range.
 //!
 //! The first pass begins with everything. Whenever the memory is full, it drops its last partitions and leaves them to
 //! later passes. So no pass is lost, and the sizes need not be known in advance.
@@ -13,8 +13,8 @@ use crate::limits::AGGREGATE_PASSES_MAX;
 /// The number of partitions. A pass has at least one.
 pub(super) const PARTITIONS: usize = AGGREGATE_PASSES_MAX as usize;
 
-/// The partition of an encoding. The hash has no random seed, so a query needs the same passes each time. The only group of
-/// an aggregation without keys is in the first partition, which is never dropped.
+/// The partition of an encoding. The hash has no random seed, so a query needs the same passes each time. The only
+/// group of an aggregation without keys is in the first partition, which is never dropped.
 #[inline]
 pub(super) fn partition_of(encoded: &[u8]) -> usize {
     if encoded.is_empty() { 0 } else { xxh3_64(encoded) as usize % PARTITIONS }
@@ -24,7 +24,7 @@ pub(super) fn partition_of(encoded: &[u8]) -> usize {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Share {
     start: usize,
-    /// The number of partitions that fit into memory. The last share can have fewer.
+    /// The number of partitions that fit into memory. The last range can have fewer.
     pub width: usize,
 }
 
@@ -37,25 +37,25 @@ impl Share {
         self.start..PARTITIONS.min(self.start + self.width)
     }
 
-    /// Whether a partition belongs to this share.
+    /// Whether a partition belongs to this range.
     #[inline]
     pub fn has(self, partition: usize) -> bool {
         partition.wrapping_sub(self.start) < self.width
     }
 
-    /// The first share of this width.
+    /// The first range of this width.
     pub fn first(self) -> Share {
         Share { start: 0, ..self }
     }
 
-    /// The share after this one, if there is one. Partitions have similar sizes, so it has the same width.
+    /// The range after this one, if there is one. Partitions have similar sizes, so it has the same width.
     pub fn next(self) -> Option<Share> {
         let start = self.start + self.width;
         (start < PARTITIONS).then_some(Share { start, ..self })
     }
 
-    /// This share without up to `count` partitions at its end. Returns `None` if it cannot lose any, because it would need
-    /// too many passes together with `other`.
+    /// This range without up to `count` partitions at its end. Returns `None` if it cannot shrink, because it would
+    /// need too many passes together with `other`.
     pub fn narrowed(self, count: usize, other: Share) -> Option<Share> {
         let length = self.partitions().len();
         let width = length.saturating_sub(count.max(1)).max(PARTITIONS.div_ceil(other.width));

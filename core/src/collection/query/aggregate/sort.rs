@@ -54,7 +54,7 @@ impl Order {
             }
             order.push((*column, descending));
         }
-        // Keys decide between equal positions. So last fields that only repeat their order need not be computed.
+        // The group keys break ties. So trailing sort fields that only repeat the order of the keys are dropped.
         let repeats_keys = |fields: &[(Column, bool)]| {
             fields.iter().enumerate().all(|(at, field)| *field == (Column::By(at), false))
         };

@@ -1,5 +1,5 @@
-//! Exact sums of integers, floats and decimal text. A float counts as the decimal that it prints as, so 1.1 + 2.2 is 3.3.
-//! Nothing is rounded while values are added, so the result does not depend on the order of the records.
+//! Exact sums of integers, floats and decimal text. A float counts as the decimal that it prints as, so 1.1 + 2.2
+//! is 3.3. Nothing is rounded while values are added, so the result does not depend on the order of the records.
 
 use std::fmt::Write;
 
@@ -32,11 +32,12 @@ pub(super) struct Total {
     scale: u16,
     has_floats: bool,
     has_texts: bool,
-    /// Whether a float has so many digits that it is the rounded result of a computation, such as 1/3, and not an amount.
+    /// Whether a float has so many digits that it is the rounded result of a computation, such as 1/3, and not an
+    /// amount.
     has_rounded: bool,
 }
 
-/// Why a sum has no value.
+/// The sum does not fit into the type of the result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Overflow;
 
@@ -91,7 +92,8 @@ impl Total {
         self.has_rounded |= other.has_rounded;
     }
 
-    /// Adds a float if it prints with at most six decimals and 15 digits. No other decimal of 15 digits gives this float.
+    /// Adds a float if it prints with at most six decimals and 15 digits. No other decimal of 15 digits gives this
+    /// float.
     fn add_millionths(&mut self, float: f64) -> bool {
         let millionths = (float * 1e6 + 0.5_f64.copysign(float)) as i64;
         let is_exact = float.abs() < 1e9 && millionths as f64 / 1e6 == float;
@@ -120,13 +122,14 @@ impl Total {
         (self.rest.0.capacity() * size_of::<(i32, i128)>()) as u64
     }
 
-    /// Whether the sum surely has a value.
+    /// A fast check that [`Total::sum`] succeeds. It can return false although the sum fits.
     pub fn is_small(&self) -> bool {
         self.rest.0.is_empty() && i64::try_from(self.whole).is_ok()
     }
 
-    /// The sum, or null if there are no values. It is an integer if all values are integers. It is decimal text if a value
-    /// is, or if no float prints as the sum. Only a sum with floats that were rounded before is rounded, too.
+    /// The sum, or null if there are no values. It is an integer if all values are integers. It is decimal text if
+    /// a value is, or if no float prints as the sum. Only a sum with floats that were rounded before is rounded,
+    /// too.
     pub fn sum(&self) -> Result<Value, Overflow> {
         if self.count == 0 {
             return Ok(Value::Null);
@@ -199,8 +202,8 @@ fn float_of(text: &str) -> Result<Value, Overflow> {
     text.parse().ok().filter(|float: &f64| float.is_finite()).map(Value::Float).ok_or(Overflow)
 }
 
-/// A decimal number of any size, as places and multiples of 10^(18 × place). Nothing is carried while values are added:
-/// each is below 10^18, so 2^63 of them fit into a limb.
+/// A decimal number of any size. Each pair (index, coefficient) adds coefficient × 10^(18 × index). Nothing is
+/// carried while values are added: each is below 10^18, so 2^63 of them fit into a limb.
 #[derive(Clone, Debug, Default)]
 struct Limbs(Vec<(i32, i128)>);
 
@@ -230,7 +233,7 @@ impl Limbs {
         }
     }
 
-    /// The number times `sign` as limbs below 10^18, from the place `lowest` upwards. `None` if it is negative.
+    /// The number times `sign` as limbs below 10^18, from the index `lowest` upwards. `None` if it is negative.
     fn carried(&self, lowest: i32, sign: i128) -> Option<Vec<i128>> {
         let highest = self.0.iter().map(|(place, _)| *place).max().unwrap_or(lowest);
         // Two more limbs take all that is carried from 128 bits.

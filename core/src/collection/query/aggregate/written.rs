@@ -1,5 +1,5 @@
-//! [`Aggregate`] in JSON, and in the other languages. There `per` can also be `minute`. In Rust that is a field of its own,
-//! because a new variant of `Period` would break programs that match all its variants.
+//! [`Aggregate`] in JSON, and in the other languages. There `per` can also be `minute`. In Rust that is a field of
+//! its own, because a new variant of `Period` would break programs that match all its variants.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -7,7 +7,7 @@ use super::Aggregate;
 use super::period::Unit;
 use crate::document::Object;
 
-/// Defines the written form, which has these fields and `per`, and the conversions.
+/// Defines the serialized form, which has these fields and `per`, and the conversions.
 macro_rules! written {
     ($($(#[$attribute:meta])* $name:ident: $kind:ty,)*) => {
         #[derive(Default, Serialize, Deserialize)]

@@ -1,5 +1,5 @@
-//! Making a column. While all values fit one scale, only their numbers are collected. Otherwise the
-//! different values are collected, and the end chooses between a scale and a list.
+//! Builds a column. While all values are numbers on one scale (`numbers.rs`), only these numbers are collected.
+//! Otherwise the distinct values are collected, and `finish` chooses between a numeric encoding and a dictionary.
 
 use super::codes::Codes;
 use super::elements::{Elements, RowValues};
@@ -12,22 +12,25 @@ use crate::document::Value;
 
 /// The longest encoding of a value. Longer ones are rarely repeated, and would only copy the documents.
 const ENTRY_BYTES_MAX: usize = 256;
-/// A list is short if it has at most one entry for so many rows. It is better than a scale with exceptions then.
+/// A dictionary is small if it has at most one entry for this many rows. It is then better than a scale with
+/// exceptions.
 const SHORT_LIST_ROWS: usize = 16;
-/// One of so many rows may be left to its record, if this avoids a long list.
+/// One in this many rows may have no stored value, if this avoids a large dictionary. Readers then use its record.
 const ROWS_PER_EXCEPTION: usize = 256;
-/// A column may have one element for so many bytes of its different values.
+/// A column may have one element for so many bytes of its distinct values.
 const BYTES_PER_ELEMENT: usize = 4;
 
 /// Collects the rows of a column.
 #[derive(Debug)]
 pub struct Builder {
     rows: Collected,
+    /// The first and the last row of each run of leaves without a document.
     gaps: Vec<(u16, u16)>,
     /// The values of all rows, from the first record on that has several.
     elements: Option<Collected>,
-    /// The parts of [`Elements`].
+    /// For each row, twice the number of its values, plus 1 if it is aligned. See [`Elements`].
     shapes: Vec<u32>,
+    /// The length of the prefix of the field's path that names the array.
     array: Option<u16>,
 }
 
@@ -46,7 +49,7 @@ struct Collected {
 }
 
 impl Builder {
-    /// No rows. The different values may have `bytes_max` bytes together. Further ones are left to their records.
+    /// Starts without rows. The distinct values may have `bytes_max` bytes together. Further ones are not stored.
     pub fn new(bytes_max: usize) -> Self {
         let (gaps, elements, shapes, array) = Default::default();
         let rows = Collected { bytes_max, ..Collected::default() };
@@ -124,8 +127,8 @@ impl Collected {
         self.ids.push(id);
     }
 
-    /// Moves the numbers from `old` to a scale of amounts that also has `value`, and returns its number. The first amount
-    /// does not show how whole ones are stored. A column never returns to a scale that it has left.
+    /// Moves the numbers from `old` to a scale of amounts that also has `value`, and returns its number. The first
+    /// amount does not show how whole ones are stored. A column never returns to a scale that it has left.
     #[cold]
     fn change_scale(&mut self, old: Scale, value: &Value) -> Option<i64> {
         let scales = Scale::for_value(value).into_iter();
@@ -138,7 +141,7 @@ impl Collected {
         })
     }
 
-    /// Turns the numbers into entries.
+    /// Turns the numbers into dictionary entries.
     #[inline]
     fn leave_scale(&mut self) {
         let Some(scale) = self.scale.take() else { return };
@@ -151,6 +154,7 @@ impl Collected {
         self.ids = ids;
     }
 
+    /// The id of a value in the dictionary, which is added if necessary. `None` if it cannot be stored.
     fn id(&mut self, value: &Value) -> Option<u32> {
         self.entry.clear();
         order::encode(value, false, &mut self.entry);

@@ -1,4 +1,5 @@
-//! The codes of a column. Each has as many bits as the highest one needs, and is read with one load.
+//! The bit-packed codes of a column. A code is the integer that represents the value of a row. Each has as many
+//! bits as the highest one needs, and is read with one load.
 
 use bytes::Bytes;
 

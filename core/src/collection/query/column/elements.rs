@@ -1,5 +1,6 @@
-//! The values in the objects of arrays. If a record of a stripe has several values for a field, the column gets a second one
-//! with the values of all rows, one after the other. Conditions and functions use that one, and need no records.
+//! The values in the objects of arrays. If a record of a stripe has several values for a field, the column gets a
+//! second one with the values of all rows, one after the other. Conditions and functions use that one, and need no
+//! records.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -13,7 +14,7 @@ use crate::collection::query::{Reached, Source, Target};
 use crate::disk::fields::Field;
 use crate::error::Result;
 
-/// The elements of a column.
+/// The maximum number of elements in a column.
 const ELEMENTS_MAX: u64 = 32 * ROWS_MAX;
 
 /// The values of all rows.
@@ -21,8 +22,8 @@ const ELEMENTS_MAX: u64 = 32 * ROWS_MAX;
 pub(super) struct Elements {
     /// The length of the beginning of the field's name that names an array. 0 if no row is aligned.
     array: u16,
-    /// For each row, twice the number of its values. Plus 1 if it is *aligned*: it has one value for each object of the
-    /// array. So the columns of several fields of these objects show which values belong together.
+    /// For each row, twice the number of its values. Plus 1 if it is *aligned*: it has one value for each object of
+    /// the array. So the columns of several fields of these objects show which values belong together.
     shapes: Codes,
     pub values: Column,
     /// The first value of each row, and the end of the last one.
@@ -64,7 +65,7 @@ pub(in super::super) struct Spread<'c, 'r> {
 }
 
 impl Spread<'_, '_> {
-    /// Whether each of the `count` given rows has a value whose verdict is true.
+    /// Whether each of the `count` parent rows has an accepted value.
     pub fn any(&self, verdicts: Vec<bool>, count: usize) -> Vec<bool> {
         let Some(owners) = &self.owners else { return verdicts };
         let mut found = vec![false; count];
@@ -72,7 +73,7 @@ impl Spread<'_, '_> {
         found
     }
 
-    /// The positions of the given rows that leave a value to their record.
+    /// The positions of the parent rows with a value that the column does not store.
     pub fn lacking(&self) -> impl Iterator<Item = usize> {
         let rows = if self.column.has_others { &*self.rows } else { &[] };
         let others = self.column.codes(rows).enumerate().filter(|(_, code)| *code == OTHER);
@@ -104,7 +105,7 @@ impl Elements {
         sum == Some(self.values.rows as u64) && self.values.is_sound()
     }
 
-    /// Whether a row has exactly these values, or leaves some or all of them to its record.
+    /// Whether a row has exactly these values, apart from those that the column does not store.
     pub fn has(&self, span: Range<Row>, row: Row, found: &RowValues<'_>) -> bool {
         let values = found.reached.values();
         let is_aligned = self.shapes.get(row) % 2 == 1;
@@ -149,7 +150,8 @@ impl Column {
         }
     }
 
-    /// The values of `rows`. `counts` can have another number of values for each, at least 1. The last one is then repeated.
+    /// The values of `rows`. `counts` can have another number of values for each, at least 1. The last one is then
+    /// repeated.
     pub(in super::super) fn spread_with(
         &self,
         rows: &[Row],
@@ -178,8 +180,8 @@ impl Column {
         Spread { column: self.flat(), rows, owners: Some(owners) }
     }
 
-    /// The number of objects in the array whose name has `array` bytes, if a row has one value for each. 0 if the row has no
-    /// value at all.
+    /// The number of objects in the array whose path has `array_path_len` bytes, if the row has one value for each.
+    /// 0 if the row has no value at all.
     pub(in super::super) fn objects(&self, row: Row, array: usize) -> Option<u32> {
         let elements = self.elements.as_ref().filter(|it| usize::from(it.array) == array);
         match elements.map(|elements| elements.shapes.get(row)) {
@@ -188,8 +190,8 @@ impl Column {
         }
     }
 
-    /// Repeats each of `rows` for each of its different values other than null, or once for null if it has none. Returns these
-    /// rows, and the row in [`Column::flat`] for each.
+    /// Repeats each of `rows` for each of its distinct values other than null, or once for null if it has none.
+    /// Returns these rows, and the row in [`Column::flat`] for each.
     pub(in super::super) fn different_elements(&self, rows: &[Row]) -> (Vec<Row>, Vec<Row>) {
         let mut pairs = (Vec::new(), Vec::new());
         let mut own = Vec::new();

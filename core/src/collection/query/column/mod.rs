@@ -1,19 +1,20 @@
-//! Columns: the values of one field in a run of leaves, in a form that filters, groups and sorts read without the documents.
+//! Columns: the values of one field in a run of leaves, in a form that filters, groups and sorts read without the
+//! documents.
 //!
 //! ```text
-//!   records ── Builder ──▶ bytes ── Column::parse ──▶ Column ─┐
-//!                                                             ├─ Stripe ──▶ Filter::narrow     the rows that match
-//!                                      the columns of others ─┘             Adder::add_rows    their groups
-//!                                                                           Sort::narrow       the first of them
+//!   records ── ColumnBuilder ──▶ bytes ── parse ──▶ Column ─┐
+//!                                                           ├─ Stripe ──▶ Filter::select_rows     the rows that match
+//!                              the columns of other fields ─┘             GroupWriter::add_rows   their groups
+//!                                                                         Sort::prune_rows        the first of them
 //! ```
 //!
-//! Each leaf is a row, and each row has a code. Codes have the order of their values. A code represents a number on a scale
-//! (`numbers.rs`), or for an entry in a list of the different values. A value that fits neither has the code `OTHER`. Its
-//! record must be read, so a column never changes a result. The values in the objects of arrays have a column inside the column
-//! (`elements.rs`).
+//! Each leaf is a row, and each row has a code. Codes have the order of their values. A code represents a number on
+//! a scale (`numbers.rs`), or an entry in a sorted dictionary. A value that fits neither has the code `OTHER`. Its
+//! record must be read, so a column never changes a result. The values in the objects of arrays have a nested
+//! column (`elements.rs`).
 //!
-//! Columns decide nothing themselves. They call the code for records once for each different value, or for the few values
-//! of a binary search. `docs/internals/format/columns.md` describes the bytes.
+//! Columns decide nothing themselves. They call the code for records once for each distinct value, or for the few
+//! values of a binary search. `docs/internals/format/columns.md` describes the bytes.
 
 mod builder;
 mod codes;
@@ -48,13 +49,13 @@ pub use stripe::{Selection, Stripe};
 /// The position of a leaf in a column, or of a value among its elements.
 pub type Row = u32;
 
-/// The leaves of a column.
+/// The maximum number of rows in a column.
 pub const ROWS_MAX: u64 = 1 << u16::BITS;
-/// The code of a value that only the record has.
+/// The code of a value that the column does not store. Readers must use the record.
 pub(super) const OTHER: u64 = 0;
 /// The code of null and of a missing field.
 pub(super) const NULL: u64 = 1;
-/// The code of the lowest other value.
+/// The code of the lowest stored value other than null.
 pub(super) const FIRST: u64 = 2;
 /// Follows the encoding of a float without a fraction, which is that of the integer.
 const FLOAT_MARK: u8 = 0;
@@ -67,6 +68,7 @@ pub struct Column {
     rows: usize,
     /// The highest code.
     highest: u64,
+    /// Whether a row has the code [`OTHER`].
     has_others: bool,
     /// The first and the last row of each run of leaves without a document, such as block headers and erased records.
     gaps: Bytes,
@@ -75,11 +77,11 @@ pub struct Column {
     elements: Option<Box<Elements>>,
 }
 
-/// What the codes from [`FIRST`] on stand for.
+/// How the codes from [`FIRST`] on represent values.
 #[derive(Clone, Debug)]
 enum Values {
     Numbers(Numbers),
-    /// The encodings of the different values in ascending order, and where each begins. A last number marks the end.
+    /// The encodings of the distinct values in ascending order, and where each begins. A last number marks the end.
     Listed {
         starts: Bytes,
         entries: Bytes,
@@ -87,8 +89,8 @@ enum Values {
 }
 
 impl Column {
-    /// Reads what a [`Builder`] has written, without a copy. Returns `None` if the parts do not fit together. Bytes from a
-    /// file must also pass [`Column::is_sound`].
+    /// Reads what a [`Builder`] has written, without a copy. Returns `None` if the parts do not fit together. Bytes
+    /// from a file must also pass [`Column::is_sound`].
     pub fn parse(bytes: &Bytes) -> Option<Column> {
         let mut rest = bytes.clone();
         let mut column = Column::take(&mut rest, ROWS_MAX)?;
@@ -126,7 +128,8 @@ impl Column {
         Some(Column { rows, highest, has_others, gaps, values, codes, elements: None })
     }
 
-    /// Whether the column has the properties on which its readers rely: no code is too high, and everything is in order.
+    /// Whether the column has the properties on which its readers rely: no code is too high, and everything is in
+    /// order.
     pub fn is_sound(&self) -> bool {
         let mut next = 0;
         let are_gaps_sound = self.gaps().all(|gap| {
@@ -178,7 +181,7 @@ impl Column {
         self.numbers().filter(|_| !self.has_others)
     }
 
-    /// Whether the row has exactly these values, or leaves them to its record.
+    /// Whether the row has exactly these values, apart from those that the column does not store.
     pub fn has(&self, row: Row, found: &RowValues<'_>) -> bool {
         let is_own = match &found.reached {
             Reached::One(value) => self.has_value(row, value),
@@ -194,7 +197,7 @@ impl Column {
             || self.value(code).is_ok_and(|own| is_same(&own, value))
     }
 
-    /// Whether `code` represents this text. It needs no memory, but can also return false for the right text.
+    /// Whether `code` represents this text. It does not allocate, but can also return false for the right text.
     fn is_plainly(&self, code: u64, value: &Value) -> bool {
         let Some(text) = value.as_str().filter(|_| code >= FIRST) else { return false };
         match (&self.values, self.entry(code)) {
@@ -209,8 +212,8 @@ impl Column {
         }
     }
 
-    /// Calls `visit` with each row that has an integer, and with this integer. Fails if a row has another value than these
-    /// and null.
+    /// Calls `visit` with each row that has an integer, and with this integer. Fails if a row has another value
+    /// than these and null.
     pub fn each_integer(&self, mut visit: impl FnMut(Row, i64)) -> Result<()> {
         if self.highest == NULL && !self.has_others {
             return Ok(());
@@ -242,7 +245,7 @@ impl Column {
         self.highest
     }
 
-    /// Whether some rows leave their values to their records.
+    /// Whether the column does not store the values of some rows.
     pub fn has_others(&self) -> bool {
         self.has_others
     }
@@ -275,15 +278,16 @@ impl Column {
         Ok(())
     }
 
-    /// The text of a code, if the list has it as it is.
+    /// The text of a code, if the dictionary has it without escapes.
     #[inline]
     pub(super) fn text(&self, code: u64) -> Option<&str> {
         let [tag::STRING, text @ .., tag::END] = self.entry(code) else { return None };
         memchr::memchr2(0, 1, text).map_or_else(|| str::from_utf8(text).ok(), |_| None)
     }
 
-    /// Whether the value of each code contains `part`, by one search through the whole list. `accepts` decides for values
-    /// other than texts in which the bytes occur. Returns `None` if there is no list, or if encodings change `part`.
+    /// Whether the value of each code contains `needle`, by one search through the dictionary. `accepts` decides
+    /// for values other than texts in which the bytes occur. Returns `None` if there is no dictionary, or if
+    /// `needle` needs escapes.
     pub(super) fn containing(
         &self,
         part: &str,
@@ -311,7 +315,7 @@ impl Column {
         Ok(Some(contains))
     }
 
-    /// The codes of the texts that begin with `prefix`. Returns `None` unless all values are listed texts.
+    /// The codes of the texts that begin with `prefix`. Returns `None` unless all values are texts in a dictionary.
     pub(super) fn beginning_with(&self, prefix: &str) -> Result<Option<Range<u64>>> {
         if self.numbers().is_some() || !self.has_only(|value| value.as_str().is_some())? {
             return Ok(None);
@@ -323,12 +327,13 @@ impl Column {
         Ok(Some(start..end))
     }
 
-    /// The bytes of the values' encodings that have the order of the codes, unless all have.
+    /// How many leading bytes of the encoded values have the order of the codes. `None` if all bytes have it.
     pub(super) fn ordered_bytes(&self) -> Option<usize> {
         self.numbers()?.ordered_bytes()
     }
 
-    /// The first of `codes` whose value `is_reached` accepts, or their end. It must accept those of all higher codes, too.
+    /// The first of `codes` whose value `is_reached` accepts, or their end. It must accept those of all higher
+    /// codes, too.
     pub(super) fn first_value(
         &self,
         codes: Range<u64>,
@@ -337,13 +342,15 @@ impl Column {
         try_first_code(codes, |code| Ok(is_reached(&self.value(code)?)))
     }
 
-    /// Whether all values other than null have a type that `is_wanted` accepts. It must accept neighbours in the order of types.
+    /// Whether all values other than null have a type that `is_wanted` accepts. It must accept neighbours in the
+    /// order of types.
     pub(super) fn has_only(&self, is_wanted: impl Fn(&Value) -> bool) -> Result<bool> {
         let is_end_wanted = |code| self.value(code).map(|value| is_wanted(&value));
         Ok(self.highest < FIRST || is_end_wanted(FIRST)? && is_end_wanted(self.highest)?)
     }
 
-    /// Whether minima and maxima compare all values in the order of their codes. They read some texts as amounts or times.
+    /// Whether minima and maxima compare all values in the order of their codes. They read some texts as amounts or
+    /// times.
     pub(super) fn has_one_kind(&self) -> bool {
         let from = |text| {
             let prefix = order::encode_prefix(text);
@@ -364,7 +371,7 @@ impl Column {
         self.numbers().is_some() || (FIRST..=self.highest).all(is_plain)
     }
 
-    /// The listed entry of a code; nothing if it has none.
+    /// The dictionary entry of a code. It is empty if there is none.
     #[inline]
     fn entry(&self, code: u64) -> &[u8] {
         let Values::Listed { starts, entries } = &self.values else { return &[] };
@@ -395,7 +402,7 @@ pub(super) fn try_first_code(
     failure.map_or(Ok(found), Err)
 }
 
-/// The value of a listed entry.
+/// The value of a dictionary entry.
 fn value_of(mut entry: &[u8]) -> Option<Value> {
     match (order::decode(&mut entry, false)?, entry) {
         (value, []) => Some(value),

@@ -1,5 +1,5 @@
-//! Columns of numbers and times. They need no list of their values: a code is the distance from the lowest number, in steps
-//! that all distances share. So times in whole seconds need fewer bits than those in microseconds.
+//! Frame-of-reference encoding for columns of numbers and times. A code is the distance from the lowest number, in
+//! steps that all distances share. So times in whole seconds need fewer bits than those in microseconds.
 
 use super::FIRST;
 use super::codes::CODE_MAX;
@@ -15,18 +15,18 @@ const MINUTE_NANOS: i64 = 60_000_000_000;
 /// The year 1973, in nanoseconds. Since then, each zone differs from UTC by whole minutes.
 const WHOLE_MINUTES_FROM: i64 = 94_694_400_000_000_000;
 
-/// The value that a number stands for. A higher number always means a higher amount or a later time.
+/// A mapping between values and 64-bit numbers. A higher number always means a higher amount or a later time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in super::super) enum Scale {
     /// The integer itself.
     Integers,
-    /// So many millionths. Whole amounts are either all integers or all floats.
+    /// A number in millionths. Whole amounts are either all integers or all floats.
     Amounts { are_whole_ones_integers: bool },
     /// A timestamp in microseconds.
     Timestamps,
     /// A time as text.
     Times(Notation),
-    /// So many millionths as decimal text, with at least so many decimals.
+    /// A decimal text in millionths. It is written with at least `digits` decimals.
     Decimals { digits: u8 },
 }
 
@@ -45,7 +45,7 @@ impl Scale {
         if let Some(own) = Notation::of(text).filter(|it| it.number(text).is_some()) {
             return vec![Scale::Times(own), Scale::Times(own.with_digits(0))];
         }
-        // A text of only digits is more often a name than an amount. A list keeps the order of such texts.
+        // A text of only digits is more often a name than an amount. A dictionary keeps the order of such texts.
         let own = text.split_once('.').and_then(|(_, fraction)| u8::try_from(fraction.len()).ok());
         let own = own.filter(|digits| *digits <= AMOUNT_DIGITS).into_iter();
         own.flat_map(|own| [own, 2, 1, 0]).map(|digits| Scale::Decimals { digits }).collect()
@@ -167,7 +167,8 @@ impl Numbers {
         Some(move |code| shown(code) - offset)
     }
 
-    /// A function from a code to a number for its minute, if the values are times of day without a zone. Null has its own.
+    /// A function from a code to a number for its minute, if the values are times of day without a zone. Null has
+    /// its own.
     pub(in super::super) fn local_minute(&self) -> Option<impl Fn(u64) -> u64 + '_> {
         let is_local = matches!(self.scale, Scale::Times(it) if !it.has_zone() && !it.is_day());
         let minute = |code| (self.number(code) / MINUTE_NANOS - self.lowest / MINUTE_NANOS) as u64;
@@ -180,8 +181,8 @@ impl Numbers {
         texts::decimals(self.lowest).max(texts::decimals((self.step % MILLION as u64) as i64))
     }
 
-    /// The bytes of the values' encodings that have the order of the codes, unless all have. `"9.00"` is after `"10.00"`, and
-    /// `"…:00.5Z"` after `"…:00.55Z"`.
+    /// How many leading bytes of the encoded values have the order of the codes. `None` if all bytes have it. As
+    /// texts, `"9.00"` is after `"10.00"`, and `"…:00.5Z"` after `"…:00.55Z"`.
     pub(in super::super) fn ordered_bytes(&self) -> Option<usize> {
         match self.scale {
             Scale::Decimals { .. } => Some(1),
@@ -194,8 +195,8 @@ impl Numbers {
         }
     }
 
-    /// Whether the values that are on one side of `operand` have consecutive codes. This is not so if some integers are read
-    /// as seconds, and others as milliseconds.
+    /// Whether the values that are on one side of `operand` have consecutive codes. This is not so if some integers
+    /// are read as seconds, and others as milliseconds.
     pub(in super::super) fn is_ordered_for(&self, operand: &Value) -> bool {
         match (self.scale, operand) {
             (Scale::Decimals { .. }, Value::String(_)) => false,
@@ -216,8 +217,8 @@ impl Numbers {
     }
 }
 
-/// Divides the multiples of a step without the processor's slow division (Granlund and Montgomery, "Division by invariant
-/// integers using multiplication", section 9).
+/// Divides the multiples of a step without the processor's slow division (Granlund and Montgomery, "Division by
+/// invariant integers using multiplication", section 9).
 #[derive(Clone, Copy)]
 struct Multiples {
     /// The step is an odd number, shifted by so many bits.

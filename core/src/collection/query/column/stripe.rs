@@ -57,7 +57,7 @@ impl Stripe {
         rows
     }
 
-    /// Makes those rows unsure whose values of `targets` only the records have.
+    /// Marks a row as undecided if the columns do not store its values of `targets`.
     pub fn require(&self, targets: &[Target], selection: &mut Selection) {
         for target in targets {
             match self.column(target) {
@@ -72,8 +72,8 @@ impl Stripe {
         }
     }
 
-    /// Removes and returns the rows that have no single value for one of `targets`. For a sort or a group, the values in
-    /// the objects of an array form one array.
+    /// Removes and returns the rows that have no single value for one of `targets`. For a sort or a group, the
+    /// values in the objects of an array form one array.
     pub fn take_arrays<'t>(
         &self,
         targets: impl IntoIterator<Item = &'t Target>,
@@ -94,7 +94,7 @@ impl Stripe {
 }
 
 impl Selection {
-    /// Moves the rows for which `is_unsure` returns true from the sure to the unsure ones.
+    /// Moves the rows for which `is_undecided` returns true from `matched` to `undecided`.
     pub fn doubt(&mut self, is_unsure: impl Fn(Row) -> bool) {
         self.unsure.extend(self.sure.extract_if(.., |row| is_unsure(*row)));
         self.unsure.sort();
@@ -145,7 +145,7 @@ impl Source for RowOf<'_> {
     }
 }
 
-/// Cannot occur: a row is sure only if the columns have all values that its reader needs.
+/// Cannot occur: a row counts as matched only if the columns have all values that its reader needs.
 fn absent(name: &str) -> Error {
     Error::new(Code::Internal, format!("a row of columns does not contain {name}"))
 }

@@ -1,4 +1,5 @@
-//! Amounts and times that documents have as text, as numbers. A column uses such a number only if it gives the same text again.
+//! Converts between numbers and the amounts and times that documents have as text. A column uses such a number only
+//! if it gives the same text again.
 
 use jiff::SignedDuration;
 use jiff::civil::DateTime;
@@ -6,7 +7,7 @@ use jiff::civil::DateTime;
 use crate::disk::fields::Field;
 use crate::document::Timestamp;
 
-/// The number of an amount for 1.
+/// Amounts are stored in millionths.
 pub(in super::super) const MILLION: i64 = 1_000_000;
 pub(super) const AMOUNT_DIGITS: u8 = 6;
 const NANO_DIGITS: u8 = 9;
@@ -47,8 +48,8 @@ pub(super) fn millionths(text: &str) -> Option<i64> {
     Some(sign * whole.checked_add(fraction(rest, AMOUNT_DIGITS)?.0)?)
 }
 
-/// How times are written: `2026-01-31`, `2026-01-31 12:00:00` or `2026-01-31T12:00:00.250+01:00`. Their numbers are the
-/// nanoseconds since 1970 of the clock that they show, so the zone is only a part of the text.
+/// How times are written: `2026-01-31`, `2026-01-31 12:00:00` or `2026-01-31T12:00:00.250+01:00`. Their numbers are
+/// the nanoseconds since 1970 of the clock that they show, so the zone is only a part of the text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in super::super) struct Notation {
     /// The character before the hour. 0 for a day without a time.
@@ -75,7 +76,7 @@ impl Notation {
         Notation { separator: bytes[DAY_BYTES], digits, zone }.checked().filter(|_| is_time)
     }
 
-    /// That of RFC 3339, with `Z` or an offset.
+    /// The notation of RFC 3339, with `Z` or an offset.
     pub(super) fn of_rfc_3339(digits: u8, offset_minutes: Option<i16>) -> Option<Notation> {
         let zone = offset_minutes.map_or("Z".to_owned(), |offset| {
             let sign = if offset < 0 { '-' } else { '+' };
@@ -102,7 +103,7 @@ impl Notation {
         self.zone[0] != 0
     }
 
-    /// Whether a time has no more decimals than each one has.
+    /// Whether the fraction of a time needs no more than the minimum number of decimals.
     pub(super) fn has_fewest_digits(self, nanos: u64) -> bool {
         needed_digits(nanos, NANO_DIGITS) <= self.digits
     }
@@ -175,7 +176,8 @@ fn number(digits: &[u8]) -> Option<i64> {
         .then(|| digits.iter().fold(0, add))
 }
 
-/// Takes a point and at most `width` digits, if the text begins with a point. Returns them filled to this width, and the rest.
+/// Takes a point and at most `width` digits, if the text begins with a point. Returns them filled to this width,
+/// and the rest.
 fn fraction(text: &[u8], width: u8) -> Option<(i64, &[u8])> {
     let Some(after_point) = text.strip_prefix(b".") else { return Some((0, text)) };
     let (digits, rest) = split_digits(after_point);

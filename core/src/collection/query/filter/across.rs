@@ -8,7 +8,7 @@
 //! | a timestamp | times as text with an offset, and numbers since 1970 |
 //! | a time as text with an offset, in a range | timestamps, such texts and such numbers, as moments |
 //!
-//! `interval/doubt.rs` has the parts of an index in which such values can be.
+//! `interval/coercion.rs` computes the ranges of an index that can contain such values.
 
 use std::cmp::Ordering;
 

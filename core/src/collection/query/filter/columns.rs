@@ -1,5 +1,5 @@
-//! Filters on columns. A condition is checked once for each different value, or at the few values of a binary search. Each
-//! row then costs only a comparison of its code.
+//! Filters on columns. A condition is checked once for each distinct value, or at the few values of a binary
+//! search. Each row then costs only a comparison of its code.
 
 use std::ops::Range;
 
@@ -17,14 +17,14 @@ use crate::error::{Code, Error, Result};
 
 /// Looking up one operand of a list takes as long as checking so many rows.
 const ROWS_PER_OPERAND: usize = 32;
-/// Searching so many texts of a list at once takes as long as searching one by itself.
+/// Searching this many texts of a dictionary at once takes as long as searching one by itself.
 const TEXTS_PER_ROW: u64 = 16;
 
 /// Returns whether a condition accepts each of some rows.
 pub(super) type Verdicts<'a> = &'a mut dyn FnMut(&Target, &Test) -> Result<Vec<bool>>;
 
 impl Filter {
-    /// The different values whose columns can narrow this filter, in the order in which they occur.
+    /// The distinct values whose columns can narrow this filter, in the order in which they occur.
     pub fn targets(&self) -> Vec<Target> {
         let mut found = Vec::new();
         let usable = self.0.conjuncts().iter().filter(|node| !node.needs_record());
@@ -41,7 +41,7 @@ impl Filter {
     pub fn excludes(&self, range: impl Fn(&Target) -> Option<Numbers>) -> bool {
         self.0.conjuncts().iter().any(|node| match node {
             Node::Is(target, test @ (Test::Side(..) | Test::Moment(..))) => {
-                // A stripe with unfit values is read, so that the query notices them.
+                // A stripe with type mismatches is read, so that the query reports them.
                 let numbers = range(target).filter(|numbers| !test.doubts_scale(numbers));
                 numbers.and_then(|it| test.interval(&it)).is_some_and(|codes| codes.is_empty())
             }
@@ -49,7 +49,7 @@ impl Filter {
         })
     }
 
-    /// Whether a value can be unfit for a condition.
+    /// Whether a condition can meet a value of a type that it cannot compare.
     pub(crate) fn can_doubt(&self) -> bool {
         !self.typed_tests().is_empty()
     }
@@ -160,13 +160,15 @@ impl Node {
 }
 
 impl Test {
-    /// The columns that decide this test of `target`, each with its test. `$elemMatch` has those of the objects' fields.
+    /// The columns that decide this test of `target`, each with its test. `$elemMatch` has those of the objects'
+    /// fields.
     fn on_columns(&self, target: &Target) -> Vec<(Target, &Test)> {
         let inner = if let Test::Element(element) = self { element.tests_in(target) } else { None };
         inner.unwrap_or_else(|| vec![(target.clone(), self)])
     }
 
-    /// Whether each of `rows` is accepted. Appends the positions of those that only their records can decide to `unsure`.
+    /// Whether each of `rows` is accepted. Appends the positions of those that only their records can decide to
+    /// `unsure`.
     fn verdicts_in(
         &self,
         stripe: &Stripe,
@@ -190,7 +192,7 @@ impl Test {
         }
     }
 
-    /// Whether a scale may have unfit values. They are at its ends, or next to the operand of a range.
+    /// Whether a numeric column may have type mismatches. They are at its ends, or next to the operand of a range.
     fn doubts_scale(&self, numbers: &Numbers) -> bool {
         let (low, high) = (FIRST, numbers.highest());
         let interval = self.interval(numbers);
@@ -339,8 +341,8 @@ impl Test {
     }
 }
 
-/// The codes of the values that equal one of the sorted operands. `None` if a row could also have them as elements or in
-/// another type, or if looking at so many rows is faster.
+/// The codes of the values that equal one of the sorted operands. `None` if a row could also have them as elements
+/// or in another type, or if looking at so many rows is faster.
 fn equal_codes(listed: &[Value], column: &Column, rows: usize) -> Result<Option<Vec<Range<u64>>>> {
     let is_scalar = |it: &Value| !matches!(it, Value::Array(_) | Value::Object(_));
     if listed.len() > (rows / ROWS_PER_OPERAND).min(column.highest() as usize).max(1)
@@ -353,7 +355,7 @@ fn equal_codes(listed: &[Value], column: &Column, rows: usize) -> Result<Option<
     let codes = |operand: &Value| {
         let end = column.highest() + 1;
         let start = column.first_value(NULL..end, |value| compare(value, operand).is_ge())?;
-        // A list has at most two equal values: an integer and a float.
+        // A dictionary has at most two equal values: an integer and a float.
         Ok(start
             ..column.first_value(start..end.min(start + 2), |it| compare(it, operand).is_gt())?)
     };

@@ -40,8 +40,8 @@ impl Element {
         }
     }
 
-    /// The conditions, each with the name that its field has in a record with the array `array`. `None` if the columns of
-    /// these names cannot decide.
+    /// The conditions, each with the name that its field has in a record with the array `array`. `None` if the
+    /// columns of these names cannot decide.
     pub(super) fn tests_in(&self, array: &Target) -> Option<Vec<(Target, &Test)>> {
         let mut nodes = vec![&self.node];
         let mut tests = Vec::new();
@@ -56,8 +56,8 @@ impl Element {
         (!self.is_itself && !tests.is_empty()).then_some(tests)
     }
 
-    /// Whether the array of each of `rows` has an object that satisfies all conditions. Appends the positions of the rows
-    /// that only their records can decide to `unsure`.
+    /// Whether the array of each of `rows` has an object that satisfies all conditions. Appends the positions of
+    /// the rows that only their records can decide to `unsure`.
     pub(super) fn verdicts(
         &self,
         stripe: &Stripe,

@@ -1,4 +1,5 @@
-//! The filters of legal holds. `$words` matched differently in earlier versions, and an upgrade must not remove protection.
+//! The filters of legal holds. `$words` matched differently in earlier versions, and an upgrade must not remove
+//! protection.
 
 use super::element::Element;
 use super::{Filter, Node, Test};

@@ -53,6 +53,7 @@ fn sentence(fault: &Violation) -> String {
     format!("{place}{expected}{rule}, found {found}{advice}")
 }
 
+/// Collects the errors, and counts the parts of the filter that have a limit.
 #[derive(Default)]
 struct Parser {
     faults: Vec<Violation>,
@@ -341,7 +342,7 @@ impl Parser {
         }
     }
 
-    /// Checks that documents can contain the operand, and that its type fits a record's own value.
+    /// Checks that documents can contain the operand, and that its type fits the target.
     fn operand(&mut self, target: &Target, name: &str, operand: &Value, place: &str) -> bool {
         if let Err(what) = check_value(operand, 1) {
             self.fault(place, &format!("{name} takes a value that a document can hold"), what);
@@ -354,8 +355,8 @@ impl Parser {
         self.fits(target, name, operand, place)
     }
 
-    /// Checks that the operand has the type of the record's own value. Another type would never
-    /// match, which is certainly a mistake.
+    /// Checks the type of an operand for metadata such as `$seq`. Another type would never match, which is
+    /// certainly a mistake.
     fn fits(&mut self, target: &Target, name: &str, operand: &Value, place: &str) -> bool {
         let expected = match (target, operand) {
             (Target::Key, Value::String(_))
@@ -387,7 +388,7 @@ impl Parser {
     }
 }
 
-/// Whether the name is a value of the record itself. Elements do not have it.
+/// Whether the name is metadata of the record, such as `$key`. Elements have no metadata.
 fn is_own(name: &str) -> bool {
     Target::parse(name).is_ok_and(|target| target.field().is_none())
 }
@@ -398,7 +399,8 @@ fn is_decimal(operand: &Value) -> bool {
     plain.is_some_and(|plain| across::decimal_of(&plain).is_some())
 }
 
-/// The operand of a range. A decimal becomes a number if one is equal to it, because an index has numbers in their order.
+/// The operand of a range. A decimal becomes a number if one is equal to it, because an index has numbers in their
+/// order.
 fn bound(operand: &Value) -> Value {
     match across::decimal_of(operand) {
         Some(decimal) => decimal.exact().unwrap_or_else(|| across::decimal_operand(&decimal)),
@@ -406,7 +408,8 @@ fn bound(operand: &Value) -> Value {
     }
 }
 
-/// The values for which the operand of an equality stands. For a decimal, they are the equal number and all equal texts.
+/// The values for which the operand of an equality stands. For a decimal, they are the equal number and all equal
+/// texts.
 fn equal_values(operand: &Value) -> impl Iterator<Item = Value> {
     let values = match across::decimal_of(operand) {
         Some(decimal) => [decimal.exact(), Some(across::decimal_operand(&decimal))],

@@ -1,4 +1,5 @@
-//! Conditions on the event time of a collection. They compare moments, in each notation that the collection reads.
+//! Conditions on the event time of a collection. They compare instants, in each notation that the collection
+//! parses.
 
 use std::sync::Arc;
 
@@ -6,7 +7,8 @@ use super::{Filter, Node, Side, Test};
 use crate::collection::query::{EventTime, Target};
 use crate::document::Value;
 
-/// The moments of a list that become conditions of their own. A longer list keeps its usual meaning, unless it has days.
+/// An `$in` with at most this many times becomes one condition for each. A longer list keeps its usual meaning,
+/// unless it has dates without a time.
 const LISTED_MAX: usize = 100;
 
 impl Filter {

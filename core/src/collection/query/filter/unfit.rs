@@ -1,6 +1,6 @@
-//! Values that a condition cannot compare, such as `"1,200.00"` in a range of numbers, or `"404"` for 404. A filter is
-//! undecided for a record if it would match with one result of such conditions, and not with the other, as with null in SQL.
-//! Queries count these records (`left_out.rs`), and legal holds protect them.
+//! Values that a condition cannot compare, such as `"1,200.00"` in a range of numbers, or `"404"` for 404. A filter
+//! is undecided for a record if it would match with one result of such conditions, and not with the other, as with
+//! null in SQL. Queries count these records (`left_out.rs`), and legal holds protect them.
 
 use std::sync::Arc;
 
@@ -19,12 +19,14 @@ const READ_OPERANDS_MAX: usize = 16;
 /// The texts that mean false and true. They are listed, because an index must look up each one.
 const FLAGS: [[&str; 3]; 2] = [["false", "False", "FALSE"], ["true", "True", "TRUE"]];
 
-/// A class of values that a query cannot use. Null and the empty text are in none, because they mean that a value is missing.
+/// A class of values that a query cannot use. Null and the empty text are in none, because they mean that a value
+/// is missing.
 #[derive(Clone, Debug, PartialEq)]
 pub(in super::super) enum Unfit {
     /// Values that one of these tests cannot compare.
     For(Vec<Test>),
-    /// The same, but an index is only read where the tests themselves do not look. This finds out quickly whether there are any.
+    /// The same, but an index is only read where the tests themselves do not look. This finds out quickly whether
+    /// there are any.
     Elsewhere(Vec<Test>),
     /// All values.
     Any,
@@ -86,7 +88,7 @@ pub(in super::super) fn unread(path: &FieldPath) -> Option<Node> {
 }
 
 impl Test {
-    /// Whether any value can be unfit for this test.
+    /// Whether this test can meet a value of a type that it cannot compare.
     pub(in super::super) fn is_typed(&self) -> bool {
         let has_other_form = |operand: &Value| match operand {
             Value::String(text) => is_numeric(text) || flag_of(text).is_some(),
@@ -101,14 +103,14 @@ impl Test {
         }
     }
 
-    /// Whether a value at `path` may be unfit. Only the stored value shows why a reading is null.
+    /// Whether a value at `path` may be a type mismatch. Only the stored value shows why a conversion gives null.
     #[inline]
     pub(super) fn doubts(&self, path: &FieldPath, reached: &Reached<'_>) -> bool {
         reached.values().iter().any(|value| self.unfit_in(value).is_some())
             || (path.reading().is_some() && reached.is_missing() && self.is_typed())
     }
 
-    /// The value, or a part of it, that cannot be compared, and the test that fails to.
+    /// The value, or a part of it, that cannot be compared, together with the test that cannot compare it.
     #[inline]
     pub(in super::super) fn unfit_in(&self, value: &Value) -> Option<(&Test, Value)> {
         let items = value.as_array().unwrap_or(std::slice::from_ref(value));
@@ -292,8 +294,8 @@ impl Node {
 }
 
 impl Filter {
-    /// The filter of a legal hold. It also accepts the records for which this one is undecided. It accepts at least the same
-    /// records with an event time as this one does without.
+    /// The filter of a legal hold. It also accepts the records for which this one is undecided. It accepts at least
+    /// the same records with an event time as this one does without.
     pub fn or_undecided(self, time: Option<&Arc<EventTime>>) -> Self {
         let possible = self.clone().with_event_time(time).0.assuming(true, time.map(|it| &**it));
         Filter(Node::or([self.0, possible]))
@@ -304,7 +306,7 @@ impl Filter {
         Node::and([self.0.assuming(true, None), self.0.assuming(false, None).negate()])
     }
 
-    /// The fields that can have unfit values, each with its tests.
+    /// The fields that can have type mismatches, each with its tests.
     pub(in super::super) fn typed_tests(&self) -> Vec<(FieldPath, Vec<Test>)> {
         let mut found = Vec::new();
         self.0.add_typed(&mut found);

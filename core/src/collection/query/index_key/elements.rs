@@ -27,8 +27,8 @@ impl IndexFields {
         IndexKeys { keys, from_array: true, from_elements: true, all_missing: false }
     }
 
-    /// Removes the keys that a sparse index omits: that of a document without any of the fields, and that of an element
-    /// without any. Otherwise two records with such elements would collide in a unique index.
+    /// Removes the keys that a sparse index omits: that of a document without any of the fields, and that of an
+    /// element without any. Otherwise two records with such elements would collide in a unique index.
     pub fn omit_missing(&self, keys: &mut IndexKeys) {
         if keys.all_missing {
             keys.keys.clear();
@@ -74,7 +74,8 @@ impl IndexFields {
     }
 }
 
-/// The values of one field, each also with its elements if it is an array. Stops after one more than an index can take.
+/// The values of one field, each also with its elements if it is an array. Stops after one more than an index can
+/// take.
 fn encodings_of(field: &IndexField, document: &Object, actor: &Value) -> Result<Encodings> {
     let mut encodings = Encodings::new();
     for whole in field.reached(document, actor).values() {

@@ -1,5 +1,5 @@
-//! The parts of an index that can contain values which match only after they were read as another type
-//! (`filter/across.rs`). Their entries are not in the order of these readings, so each one must be checked.
+//! The ranges of an index that can contain values which match only after a conversion to another type
+//! (`filter/across.rs`). Their entries are not in the order of the converted values, so each one must be checked.
 
 use super::{Cut, Interval, side_of};
 use crate::collection::query::decimal::{Decimal, TEXTS};
@@ -13,8 +13,8 @@ use crate::document::{Timestamp, Value};
 /// The texts between which times in ISO 8601 format are expected.
 const USUAL_YEARS: (&str, &str) = ("1900-", "2100-");
 
-/// Sorted, disjoint intervals whose values may or may not pass the test. A value outside of them passes exactly if it is
-/// in the intervals of [`super::of_test`].
+/// Sorted, disjoint intervals whose values may or may not pass the test. A value outside of them passes exactly if
+/// it is in the intervals of [`super::for_test`].
 pub(in super::super) fn doubtful(test: &Test) -> Vec<Interval> {
     let decimal_texts = || between(&TEXTS.0.into(), &TEXTS.1.into());
     let mut intervals = Vec::new();
@@ -65,8 +65,8 @@ fn types(first: u8, last: u8) -> Interval {
     Interval::between(Cut::before(vec![first]), Cut::after(vec![last]))
 }
 
-/// Where values are that a test cannot compare, and that a query with it does not read. A field whose values all fit has
-/// none there.
+/// The intervals that a query with this test does not scan, but that can have values which the test cannot compare.
+/// They have no entries if all values of the field have a suitable type.
 fn unseen(test: &Test) -> Vec<Interval> {
     let texts_outside = |(from, to): (&str, &str)| {
         let all = types(tag::STRING, tag::STRING);
@@ -91,7 +91,7 @@ fn unseen(test: &Test) -> Vec<Interval> {
         }
         Test::Side(_, Value::String(text)) if split_local(text).is_some() => {
             intervals.extend(texts_outside(USUAL_YEARS).into_iter().chain([numbers, timestamps]));
-            // A day, or another separator, has another place among the texts of this day.
+            // A date alone, or a time with another separator, sorts differently among the texts of this day.
             intervals.push(between(&text[..10].into(), &format!("{}U", &text[..10]).into()));
         }
         Test::Side(_, Value::String(text)) if is_numeric(text) => {

@@ -1,4 +1,4 @@
-//! The sentence about values that were left out: what happened, an example, and what to write instead.
+//! The message of a warning about skipped values: what happened, an example, and what to write instead.
 
 use super::Subject;
 use crate::collection::query::decimal::{Decimal, Printed};

@@ -1,5 +1,5 @@
-//! Finds the field that was meant, if a query names one that no record has. Only nearly the same name counts, because a
-//! correct program can wait for a field that no record has yet.
+//! Finds the field that was meant, if a query names one that no record has. Only nearly the same name counts,
+//! because a correct program can wait for a field that no record has yet.
 
 use std::collections::BTreeSet;
 
@@ -45,7 +45,8 @@ pub(crate) fn of_record(name: &str) -> Option<String> {
     Some(target.as_str().to_owned())
 }
 
-/// Whether two names differ only in case and separators, and in one letter or the order of two. A digit makes another name.
+/// Whether two names differ only in case and separators, and in one letter or the order of two. A digit makes
+/// another name.
 pub fn is_near(a: &str, b: &str) -> bool {
     let is_kept = |it: &char| it.is_alphanumeric() || *it == '.';
     let [a, b] = [a, b].map(|it| Vec::from_iter(it.to_lowercase().chars().filter(is_kept)));

@@ -1,8 +1,8 @@
-//! Estimates the cost of each draft and selects the cheapest. The unit is reading one index entry
+//! Estimates the cost of each candidate and selects the cheapest. The unit is reading one index entry
 //! during a scan. Only the ratios matter.
 //!
-//! The number of matches is estimated from a draft without remaining conditions. If there is none,
-//! it is the smallest estimate over all drafts, each reduced by a guess for its remaining
+//! The number of matches is estimated from a candidate without remaining conditions. If there is none,
+//! it is the smallest estimate over all candidates, each reduced by a guess for its remaining
 //! conditions.
 //!
 //! If the order is right and there is a limit, only the share of entries that contains enough
@@ -51,7 +51,7 @@ pub(super) fn with_cost(drafts: Vec<Draft>, aim: Aim, statistics: &dyn Statistic
     let mut best: Option<(Costs, Draft)> = None;
     for draft in drafts {
         let costs = costs(&draft, matches, aim);
-        // If costs are equal, keep the first draft, so that plans are stable.
+        // If costs are equal, keep the first candidate, so that plans are stable.
         if best.as_ref().is_none_or(|(best, _)| costs.all < best.all) {
             best = Some((costs, draft));
         }

@@ -59,6 +59,7 @@ pub(super) fn drafts(
             draft(walk, residual, shown)
         })
         .collect();
+    // Each disjunction gives one more candidate, as long as the budget lasts.
     for (place, branches) in conditions.choices() {
         let needed = branches.len().saturating_mul(conditions.values());
         let Some(left) = work.checked_sub(needed) else { continue };
@@ -85,7 +86,7 @@ struct Walk {
     exact: Vec<usize>,
 }
 
-/// One walk. For an index with arrays, there may be several that differ in the last condition.
+/// The bounds of a scan. For an index with arrays, there may be several that differ in the last condition.
 fn walks(
     index: &IndexStat<'_>,
     conditions: &Conjunction<'_>,
@@ -144,7 +145,7 @@ impl Walk {
         self.pinned.fill(false);
     }
 
-    /// Ends the walk with intervals of the next field below each prefix.
+    /// Completes the bounds with intervals of the next field after each prefix.
     fn ended(&self, way: &Narrowing, prefixes: &[Vec<u8>], descending: bool) -> Walk {
         let mut walk = self.clone();
         walk.used.extend(&way.used);
@@ -242,7 +243,8 @@ impl Narrowing {
         }
     }
 
-    /// The intervals that end a walk. Those of different types stay apart, because many entries can be between them.
+    /// The intervals for the last bounded field. Those of different types stay apart, because many entries can be
+    /// between them.
     fn wider(self, prefixes: &[Vec<u8>]) -> Option<Self> {
         if self.is_widened && self.fits(prefixes) { Some(self) } else { self.joined() }
     }
@@ -287,7 +289,7 @@ impl Narrowing {
     }
 }
 
-/// The draft of a walk. Returns `None` if the walk neither limits the entries, nor sorts them, nor
+/// The plan for a scan within `bounds`. Returns `None` if it neither limits the entries, nor sorts them, nor
 /// decides conditions without documents.
 fn draft(
     index: &IndexStat<'_>,
@@ -365,8 +367,7 @@ fn count(index: &IndexStat<'_>, ranges: &[ByteRange], statistics: &dyn Statistic
     u64::try_from(all).unwrap_or(u64::MAX)
 }
 
-/// The ranges of a disjunction if every branch limits the index. Also returns whether they
-/// guarantee the whole filter, and the conditions of the branches.
+/// The ranges of a disjunction, if every branch limits the index.
 fn union(
     index: &IndexStat<'_>,
     conditions: &Conjunction<'_>,

@@ -1,4 +1,4 @@
-//! Tests the planner against a model. For random records, indexes, filters and sorts, every draft
+//! Tests the planner against a model. For random records, indexes, filters and sorts, every candidate
 //! is executed on simple maps. The result must equal the records that the filter accepts one by
 //! one, in the order of their sort keys. This covers every plan that could be selected.
 
@@ -204,7 +204,7 @@ impl Model {
         out
     }
 
-    /// The records that pass the residual. It is evaluated only with the data that the draft claims
+    /// The records that pass the residual. It is evaluated only with the data that the candidate claims
     /// to need.
     fn kept<'a>(&'a self, draft: &Draft, met: Vec<Met<'a>>) -> Vec<Met<'a>> {
         let blank = doc! {};
@@ -230,7 +230,7 @@ impl Model {
         met.into_iter().filter(keep).collect()
     }
 
-    /// Executes a draft and compares the result with `expected`.
+    /// Executes a candidate and compares the result with `expected`.
     fn check(&self, draft: &Draft, sort: &Sort, expected: &BTreeSet<u64>) {
         let kept = self.kept(draft, self.read(&draft.access));
         let found: BTreeSet<u64> = kept.iter().map(|met| met.record.seq).collect();

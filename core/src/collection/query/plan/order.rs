@@ -163,7 +163,7 @@ pub(super) fn of_index(entries: &Entries<'_>, sort: &Sort) -> Directed {
 }
 
 impl Entries<'_> {
-    /// The first field from `at` on that is not pinned.
+    /// The first field from `at` on that is not constant.
     fn next(&self, at: usize) -> usize {
         let rest = self.pinned.iter().enumerate().skip(at);
         rest.filter(|(_, pinned)| !**pinned).map(|(at, _)| at).next().unwrap_or(self.pinned.len())

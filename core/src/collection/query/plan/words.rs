@@ -1,5 +1,5 @@
-//! The plan that reads a word index. The conditions with `$words` become one [`Lookup`]. Its records come in the order of
-//! the ledger, so the plan has the same orders and the same bounds as a scan.
+//! The plan that reads a word index. The conditions with `$words` become one [`Lookup`]. Its records come in the
+//! order of the ledger, so the plan has the same orders and the same bounds as a scan.
 
 use super::super::filter::Node;
 use super::super::index_key::OVERFLOW_KEY;
@@ -13,11 +13,12 @@ use super::{Access, Draft, IndexStat, Statistics};
 use crate::host::bugs::bug;
 use crate::sorting::ColdSort;
 
-/// The entries of a prefix are read at once, while a single key skips to the next candidate. So a prefix is left to the
-/// check of the records if it has this many times more entries than another condition. That is the cost of a record.
+/// The entries of a prefix are read at once, while a single key skips to the next candidate. So a prefix is left to
+/// the check of the records if it has this many times more entries than another condition. That is the cost of a
+/// record.
 const PREFIX_RATIO_MAX: u64 = 20;
 
-/// Records that include all matches of a condition.
+/// A lookup whose records include all matches of a condition, with its estimated size.
 struct Candidates {
     lookup: Lookup,
     /// Whether all of them match.
@@ -132,7 +133,7 @@ impl Planner<'_> {
 }
 
 impl Candidates {
-    /// The candidates for a conjunction of `count` conditions, from those `parts` that are worth reading.
+    /// The lookup for a conjunction of `count` conditions, from those `parts` that are worth reading.
     fn cheap_part(parts: impl Iterator<Item = Candidates>, count: usize) -> Option<Self> {
         let kept = worth_reading(parts.map(|part| ((), part)).collect());
         let kept: Vec<Candidates> = kept.map(|((), part)| part).collect();

@@ -1,4 +1,5 @@
-//! Sorts with a limit on columns. The codes of the first field exclude nearly all rows, so that few sort keys are made.
+//! Sorts with a limit on columns. The codes of the first field exclude nearly all rows, so that few sort keys are
+//! made.
 
 use super::Sort;
 use crate::collection::query::column::{FIRST, NULL, Numbers, Row, Stripe, try_first_code};
@@ -16,8 +17,8 @@ impl Sort {
         self.0.first().is_some_and(|key| key.descending)
     }
 
-    /// Whether all sort keys of a stripe are after `last`. `range` returns the range of a column without reading it, if that is
-    /// known. Its second argument asks for one without nulls.
+    /// Whether all sort keys of a stripe are after `last`. `range` returns the range of a column without reading
+    /// it, if that is known. Its second argument asks for one without nulls.
     pub fn excludes(&self, last: &[u8], range: impl Fn(&Target, bool) -> Option<Numbers>) -> bool {
         let first = self.0.first().filter(|key| self.time_of(key).is_none());
         first.and_then(|key| range(&key.target, !key.descending)).is_some_and(|numbers| {
@@ -56,7 +57,8 @@ impl Sort {
         let first_rank = |is_reached: &dyn Fn(&[u8]) -> bool| {
             try_first_code(NULL..end, |at| Ok(is_reached(&beginning(at)?)))
         };
-        // A key is after its own beginning. So rows that begin like a bound can be on either side of it.
+        // A key sorts after its own prefix. So rows whose prefix begins a bound can be on either side of this
+        // bound.
         let above = |key: &[u8]| first_rank(&|own| own > key);
         let (from, surely_from) = match after {
             Some(key) => (first_rank(&|own| own > key || key.starts_with(own))?, above(key)?),

@@ -36,7 +36,7 @@ impl WordFields {
             return Ok(WordFields::All);
         }
         let mut paths = Vec::with_capacity(fields.len());
-        // Next to a field that is not for words, that one is named as the fault.
+        // Other fields are checked first, so that the error names a field that is not for words.
         let (for_words, others): (Vec<&str>, _) =
             fields.iter().partition(|it| Self::is_meant_by(it));
         for field in others.into_iter().chain(for_words) {

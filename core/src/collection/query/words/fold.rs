@@ -1,9 +1,10 @@
 //! Folds a text into words, so that letter case, accents and punctuation make no difference.
 //!
-//! The result is stored in indexes, so it must be the same in every release. `letters.rs` and the ranges in this file fix
-//! the class of each character. Normalisation and letter case come from libraries, but only for the characters of
-//! `letters.rs`, and Unicode keeps both stable for assigned characters (<https://www.unicode.org/policies/stability_policy.html>).
-//! A test compares the folding of all characters with a checksum. Other rules would need another name than `$words`.
+//! The result is stored in indexes, so it must be the same in every release. `letters.rs` and the ranges in this
+//! file fix the class of each character. Normalisation and letter case come from libraries, but only for the
+//! characters of `letters.rs`, and Unicode keeps both stable for assigned characters
+//! (<https://www.unicode.org/policies/stability_policy.html>). A test compares the folding of all characters with a
+//! checksum. Other rules would need another name than `$words`.
 
 use icu_normalizer::{ComposingNormalizerBorrowed, DecomposingNormalizerBorrowed};
 
@@ -117,8 +118,8 @@ fn is_ignored(character: char) -> bool {
     )
 }
 
-/// Whether a letter belongs to a script that does not put spaces around words. Korean has spaces, but joins particles to
-/// the word.
+/// Whether a letter belongs to a script that does not put spaces around words. Korean has spaces, but joins
+/// particles to the word.
 pub(super) fn is_unspaced(letter: char) -> bool {
     matches!(
         u32::from(letter),

@@ -1,5 +1,5 @@
-//! The letters, marks and numbers of Unicode 17.0: the general categories L, M and N. The list is part of the format of word
-//! indexes, so it must not follow later versions of Unicode.
+//! The letters, marks and numbers of Unicode 17.0: the general categories L, M and N. The list is part of the
+//! format of word indexes, so it must not follow later versions of Unicode.
 
 /// Whether `character` is a letter, a mark or a number.
 pub(super) fn contains(character: char) -> bool {

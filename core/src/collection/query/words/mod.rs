@@ -2,17 +2,17 @@
 //!
 //! ```text
 //!   "Zoë paid INC-4711" ── fold ──▶ " zoe paid inc 4711 " ──▶ keys 4711, inc, paid, zoe     a text
-//!   "inc-47*" ──────────── fold ──▶ " inc 47" ──────────────▶ Lookup: inc and 47…           a Phrase
+//!   "inc-47*" ──────────── fold ──▶ " inc 47" ──────────────▶ lookup: inc and 47…           a Phrase
 //! ```
 //!
-//! A text has a phrase if the folded text contains the folded phrase, with the typed punctuation (`punctuation.rs`).
-//! Numbers count as texts, and so does the decoded form of a text with escapes (`escapes.rs`). A scan checks exactly this.
-//! An index only selects the records that have the keys of the phrase. It stores neither positions nor punctuation, so
-//! these records are checked too, unless the phrase is one key.
+//! A text has a phrase if the folded text contains the folded phrase, with the typed punctuation
+//! (`punctuation.rs`). Numbers count as texts, and so does the decoded form of a text with escapes (`escapes.rs`).
+//! A scan checks exactly this. An index only selects the records that have the keys of the phrase. It stores
+//! neither positions nor punctuation, so these records are checked too, unless the phrase is one key.
 //!
-//! Scripts without spaces have no words that could be found without a dictionary. Each of their characters counts as a
-//! word, so a search finds any part of such a text. Single characters are too frequent to select records. Therefore the
-//! key of such a character includes the next one.
+//! Scripts without spaces have no words that could be found without a dictionary. Each of their characters counts
+//! as a word, so a search finds any part of such a text. Single characters are too frequent to select records.
+//! Therefore the key of such a character includes the next one.
 
 mod escapes;
 mod fields;
@@ -35,8 +35,8 @@ pub const WORDS: &str = "$words";
 /// The characters that begin and end a phrase. Keyboards of phones replace the first one by the others.
 pub const QUOTES: [char; 4] = ['"', '“', '”', '„'];
 
-/// Passes the texts in a value, and optionally the digits of its numbers, to `is_found` until it returns true. The names
-/// of fields are not texts.
+/// Passes the texts in a value, and optionally the digits of its numbers, to `is_found` until it returns true. The
+/// names of fields are not texts.
 fn any_text(value: &Value, numbers: bool, is_found: &mut impl FnMut(&str) -> bool) -> bool {
     match value {
         Value::String(text) => is_found(text),

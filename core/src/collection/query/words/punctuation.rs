@@ -1,4 +1,5 @@
-//! The punctuation of a phrase. The words select the places in a text, and these rules decide about each place.
+//! The punctuation of a phrase. The words select candidate positions in a text, and these rules check each
+//! position.
 
 use std::net::Ipv6Addr;
 use std::ops::Range;
@@ -34,7 +35,7 @@ pub(super) fn gaps(text: &str) -> Vec<Range<usize>> {
 /// What must be before, between and after the words of a phrase.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Punctuation {
-    /// The typed symbols of each gap, and whether there are spaces or quotes next to them.
+    /// The expected text before, between and after the words.
     typed: Vec<(String, bool)>,
     address: Option<Address>,
 }
@@ -69,8 +70,8 @@ impl Punctuation {
         has_symbols.then_some(Punctuation { typed, address })
     }
 
-    /// Whether the words of `text` from its gap `first` on have this punctuation. `is_open` is true for each end of the
-    /// phrase that has a star.
+    /// Whether the words of `text` from its gap `first` on have this punctuation. `is_open` is true for each end of
+    /// the phrase that has a star.
     pub fn fits(
         &self,
         text: &str,
@@ -96,8 +97,8 @@ impl Punctuation {
             && (is_open[1] || !self.continues(after.chars(), &self.typed[last].0, ".-"))
     }
 
-    /// Whether the address goes on in the characters next to its outermost word. `typed` are the symbols of the phrase
-    /// at this end, and `mail_joiners` those that can join words of a mail address there.
+    /// Whether the address continues in the characters next to its outermost word. `end_symbols` are the symbols of
+    /// the phrase at this end, and `mail_joiners` those that can join words of a mail address there.
     fn continues(&self, next: impl Iterator<Item = char>, typed: &str, mail_joiners: &str) -> bool {
         let mut next = next.skip(typed.chars().count());
         let first = next.next().unwrap_or(' ');

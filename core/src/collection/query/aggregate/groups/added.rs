@@ -1,4 +1,5 @@
-//! What the rows of each class add to one function. It is computed from their codes, without looking at a group.
+//! Computes one aggregate function for each class of rows (`row_classes.rs`). It needs only the codes of the
+//! column, which are its encoded values, and looks up no group.
 
 use super::classes::{Class, Classes};
 use crate::collection::query::aggregate::total::Total;
@@ -8,12 +9,15 @@ use crate::collection::query::column::texts::decimals;
 use crate::collection::query::column::{Column, FIRST, NULL, Numbers, Row};
 use crate::error::Result;
 
+/// The contribution of each class of rows to one aggregate function.
 pub(super) enum Added<'a> {
     /// Sums, by the number of the class.
     Sums(&'a Numbers, Vec<Sum>),
+    /// The codes that occur in each class. The caller decodes them, and adds their values.
     Codes(&'a Column, ClassCodes),
 }
 
+/// The sum and the number of the codes of one class, without nulls.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Sum {
     codes: u128,
@@ -24,6 +28,7 @@ pub(super) struct Sum {
 
 /// Codes other than that of null, sorted by class. Each has the number of its rows.
 pub(super) struct ClassCodes {
+    /// The codes of class `n` are `codes[starts[n]..starts[n + 1]]`.
     starts: Vec<u32>,
     codes: Vec<(u64, u32)>,
 }
@@ -74,6 +79,7 @@ impl<'a> Added<'a> {
                 ClassCodes::new(codes.map(|(number, code)| (*number, code, 1)), classes.end)
             }
         };
+        // A sum needs numbers, so check the values before any group changes.
         let is_checked = is_total && !column.has_only(|value| value.as_f64().is_some())?;
         for (code, _) in codes.codes.iter().take_while(|_| is_checked) {
             if !Total::default().add(&column.value(*code)?) {
@@ -85,7 +91,7 @@ impl<'a> Added<'a> {
 }
 
 impl ClassCodes {
-    /// Sorts codes by their class, which is below `end`.
+    /// Sorts entries of (class, code, number of rows) by their class, which is below `class_count`.
     fn new(all: impl Iterator<Item = (u32, u64, u32)> + Clone, end: usize) -> Self {
         let all = all.filter(|(_, code, _)| *code != NULL);
         let mut starts = vec![0; end + 1];

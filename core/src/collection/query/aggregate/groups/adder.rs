@@ -1,5 +1,5 @@
-//! One worker's way into the groups. It collects records in a small table of its own, so that it takes the locks of the
-//! partitions once for many records. `columns.rs` adds rows of columns.
+//! Adds the records of one worker to the shared groups. It first aggregates them in a small private table, so that
+//! it locks the partitions once for many records. `columns.rs` adds rows of columns.
 
 use super::measured::Measured;
 use super::partitions::{Batch, Buffers, Pairs, Place};
@@ -44,7 +44,7 @@ struct Values {
 }
 
 impl Groups<'_> {
-    /// A way to add records in the current pass. Each worker needs its own.
+    /// Creates a writer for the current pass. Each worker needs its own.
     pub fn adder(&self) -> Adder<'_> {
         Adder {
             groups: self,
@@ -63,7 +63,7 @@ impl Adder<'_> {
         self.groups_bytes
     }
 
-    /// Adds `times` records with the same values. Returns `too_large` if the groups need too many passes.
+    /// Adds `record_count` records with the same values. Returns `too_large` if the groups need too many passes.
     pub fn add(&mut self, source: &impl Source, times: u64) -> Result<()> {
         let aggregation = self.groups.aggregation;
         let Some(each) = aggregation.each else { return self.add_to_group(source, times, &[]) };
@@ -98,8 +98,9 @@ impl Adder<'_> {
         Ok(())
     }
 
-    /// Adds records to one group. `element` is its encoded value for `$each`. The values of groups that belong to other
-    /// passes are read too. So the first record with an unusable value gives the error, whenever the memory fills up.
+    /// Adds records to one group. `element` is its encoded value for `$each`. The values of groups that belong to
+    /// other passes are read too. So the first record with an unusable value gives the error, whenever the memory
+    /// fills up.
     fn add_to_group(&mut self, source: &impl Source, times: u64, element: &[u8]) -> Result<()> {
         self.read_key(source, element)?;
         let Collected { table, values, values_bytes } = &mut self.collected;
@@ -158,7 +159,7 @@ impl Collected {
     }
 }
 
-/// The batch has all keys of the table in their order, and each key's position is also its owner.
+/// The batch has all keys of the table in their order, and the tag of a key is its position.
 impl Batch for Collected {
     fn count(&self, owner: usize) -> u64 {
         self.table.counts[owner]

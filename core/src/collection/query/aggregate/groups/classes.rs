@@ -1,5 +1,5 @@
-//! Divides rows of columns into classes of rows with equal codes. Where it can, it computes the number of a class from the
-//! codes, because a hash table would take ten times as long.
+//! Divides rows of columns into classes of rows with equal codes. Where it can, it computes the number of a class
+//! from the codes, because a hash table would take ten times as long.
 
 use std::hash::{BuildHasher, RandomState};
 
@@ -10,9 +10,9 @@ const CLASSES_MAX: u64 = 2 * ROWS_MAX;
 
 /// The class of each of some rows.
 pub(super) struct Classes {
-    /// In the order of the rows.
+    /// The class of each row, in the order of the rows.
     pub numbers: Vec<u32>,
-    /// All numbers are below this. Not each has to occur.
+    /// All ids are below this. Some may be unused.
     pub end: usize,
 }
 
@@ -21,7 +21,7 @@ pub(super) struct Classes {
 pub(super) struct Class {
     pub number: usize,
     pub count: u32,
-    /// The position of one of them among the rows.
+    /// The position of one row of this class.
     pub example: usize,
 }
 
@@ -31,7 +31,7 @@ impl Classes {
         Classes { numbers: vec![0; rows], end: 1 }
     }
 
-    /// Whether dividing by `end` codes needs no hash table.
+    /// Whether a split by codes below `code_end` needs no hash table.
     pub fn has_room_for(&self, end: u64) -> bool {
         end.saturating_mul(self.end as u64) <= CLASSES_MAX
     }
@@ -41,7 +41,7 @@ impl Classes {
         self.divide(column.codes(rows), column.highest() + 1);
     }
 
-    /// Separates rows whose `codes` differ, which are below `end`.
+    /// Separates rows whose `codes` differ. All codes are below `code_end`.
     #[inline]
     pub fn divide(&mut self, codes: impl Iterator<Item = u64>, end: u64) {
         let has_room = self.has_room_for(end);

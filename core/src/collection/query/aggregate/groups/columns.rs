@@ -1,5 +1,5 @@
-//! Adds rows of columns to the groups. The rows are first divided into classes and summed up in arrays. So a group is looked
-//! up once for each stripe, and not once for each record.
+//! Adds rows of columns to the groups. The rows are first divided into classes and summed up in arrays. So a group
+//! is looked up once for each stripe, and not once for each record.
 
 use std::borrow::Cow;
 
@@ -22,9 +22,9 @@ use crate::error::Result;
 const STATES_BYTES_MAX: usize = 8 << 20;
 
 impl Adder<'_> {
-    /// Adds the records of `rows`, whose values must all be in the columns. Returns those that must be added as records:
-    /// rows whose group is an array from several objects, or all if a function cannot use one of the values. Adding the
-    /// records then gives the error, with the key of the record.
+    /// Adds the records of `rows`, whose values must all be in the columns. Returns those that must be added as
+    /// records: rows whose group is an array from several objects, or all if a function cannot use one of the
+    /// values. Adding the records then gives the error, with the key of the record.
     pub fn add_rows(&mut self, stripe: &Stripe, mut rows: Vec<Row>) -> Result<Vec<Row>> {
         let aggregation = self.groups.aggregation;
         let column = |target| stripe.needed(target);
@@ -53,8 +53,8 @@ impl Adder<'_> {
         Ok(left)
     }
 
-    /// `by` has the columns that form the groups, each with its row for each of `rows`. Returns false, and adds nothing, if a
-    /// value cannot be used.
+    /// `by` has the columns that form the groups, each with its row for each of `rows`. Returns false, and adds
+    /// nothing, if a value cannot be used.
     fn add_classes(
         &mut self,
         stripe: &Stripe,
@@ -90,14 +90,14 @@ impl Adder<'_> {
                 None => return Ok(false),
             }
         }
-        // The table of the groups will push the columns out of the processor's cache.
+        // Read the codes now, because the tables of the groups will evict the columns from the processor's cache.
         let codes = |(column, rows): &(&Column, &[Row])| -> Vec<u64> {
             listed.iter().map(|class| column.code(rows[class.example])).collect()
         };
         let by: Vec<_> = by.iter().map(|one| (one.0, codes(one))).collect();
         let batch = ClassBatch { classes: &listed, added: &added };
         let keys_max = STATES_BYTES_MAX / size_of::<Total>() / added.len().max(1);
-        // A share can only become narrower meanwhile, and the partitions check it again.
+        // The range of the pass can only shrink meanwhile, and the partitions check it again.
         let share = self.groups.partitions.read().group_share;
         // Encode the keys of each class, and add them to the groups in batches.
         for at in 0..listed.len() {
@@ -131,7 +131,7 @@ impl Adder<'_> {
     }
 }
 
-/// What the classes of a stripe add. The owner of a key is the position of its class.
+/// The partial aggregates of the classes of a stripe. The tag of a key is the position of its class.
 struct ClassBatch<'a> {
     classes: &'a [Class],
     /// In the order of the functions.
@@ -212,8 +212,8 @@ fn divide_by_period(classes: &mut Classes, calendar: &Calendar, column: &Column,
     classes.divide(periods, ends.len() as u64);
 }
 
-/// The code after the last one of each period, beginning with that of null. `None` if the column has no scale of times, or
-/// if finding the periods would take longer than looking at each row.
+/// The code after the last one of each period, beginning with that of null. `None` if the column has no scale of
+/// times, or if finding the periods would take longer than looking at each row.
 fn period_ends(calendar: &Calendar, column: &Column, rows: usize) -> Option<Vec<u64>> {
     let seconds = column.numbers()?.seconds()?;
     let end = column.highest() + 1;

@@ -11,7 +11,7 @@ use crate::error::{Error, Result};
 pub(super) enum Measured {
     Totals(Vec<Total>),
     Extremes(Vec<Extreme>),
-    /// The numbers of different values. The values themselves have partitions of their own.
+    /// The numbers of distinct values. The values themselves have partitions of their own.
     Distinct(Vec<u64>),
 }
 
@@ -38,12 +38,12 @@ impl Measured {
         }
     }
 
-    /// The numbers of different values. Other functions have none.
+    /// The numbers of distinct values. Other functions have none.
     pub fn distinct_counts(&mut self) -> &mut [u64] {
         if let Measured::Distinct(counts) = self { counts } else { &mut [] }
     }
 
-    /// Adds the values of the group `from` of `other` to the group `at`. Returns how much the memory has grown.
+    /// Adds the values of `other_group` in `other` to `group`. Returns how much the memory has grown.
     pub fn merge(&mut self, at: usize, measure: &Measure, other: &Measured, from: usize) -> u64 {
         match (self, other) {
             (Measured::Totals(totals), Measured::Totals(others)) => {
@@ -58,8 +58,8 @@ impl Measured {
         }
     }
 
-    /// Adds the values of `times` equal records to the group `at`, also those in the objects of an array. Null is left out,
-    /// as in SQL. Returns how much the memory has grown.
+    /// Adds the values of `record_count` equal records to `group`, also those in the objects of an array. Null is
+    /// skipped, as in SQL. Returns how much the memory has grown.
     pub fn add(
         &mut self,
         at: usize,
@@ -104,8 +104,8 @@ impl Measured {
         }
     }
 
-    /// Whether the group `at` has compared texts by their characters. Fails if its sum has no value. So neither depends on
-    /// whether the group is returned.
+    /// Whether `group` has compared texts by their characters. Fails if its sum overflows. This is called for every
+    /// group, so that neither the warning nor the error depends on whether the group is returned.
     #[inline]
     pub fn is_doubtful(&self, at: usize, measure: &Measure) -> Result<bool> {
         match self {
@@ -115,7 +115,7 @@ impl Measured {
         }
     }
 
-    /// The result of the group `at`.
+    /// The result of `group`.
     pub fn finish(&self, at: usize, measure: &Measure) -> Result<Value> {
         let field = measure.target.as_str();
         let overflown = |Overflow| {

@@ -1,7 +1,7 @@
-//! The groups of one pass, and their different values. Both are divided into partitions (`share.rs`), and each partition has
-//! a lock. A worker holds one of these locks at a time.
+//! The groups of one pass, and their distinct values. Both are divided into partitions (`share.rs`), and each
+//! partition has a lock. A worker holds one of these locks at a time.
 //!
-//! A different value is stored as a *pair*: the id of its group in four bytes, and the encoding of the value. The pairs
+//! A distinct value is stored as a *pair*: the id of its group in four bytes, and the encoding of the value. The pairs
 //! of one group are spread over all partitions, so that few groups with many values also keep all workers busy.
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,13 +21,12 @@ const POSITION_BITS: u32 = 24;
 /// In place of the id of a group that belongs to another pass.
 const NO_GROUP: u32 = u32::MAX;
 
-/// What some records add to the groups of some keys.
+/// The contribution of some records to the groups of some keys.
 pub(super) trait Batch {
-    /// The number of records for the keys with this owner.
+    /// The number of records for the keys with this tag.
     fn count(&self, owner: usize) -> u64;
 
-    /// Adds to the states of the function `number`, which does not count different values. Returns how much the memory has
-    /// grown.
+    /// Adds to the accumulators of a function other than `distinct`. Returns how much the memory has grown.
     fn add_to(
         &self,
         number: usize,
@@ -36,7 +35,7 @@ pub(super) trait Batch {
         places: &[Place],
     ) -> Result<u64>;
 
-    /// Passes the values of the function `number` to `pairs`, which counts the different ones.
+    /// Passes the values of a `distinct` function to `pairs`, which counts the new ones.
     fn add_values(&self, number: usize, keys: &Scattered, pairs: &mut Pairs<'_>) -> Result<()>;
 }
 
@@ -48,7 +47,7 @@ pub(super) struct Place {
 }
 
 impl Place {
-    /// The owner of the key.
+    /// The tag by which the batch finds the values of the key.
     #[inline]
     pub fn owner(self) -> usize {
         self.owner as usize
@@ -68,23 +67,22 @@ pub(super) struct Buffers {
     ids: Vec<u32>,
     new_values: Vec<u32>,
     places: Vec<Place>,
-    /// The owner of a pair is the position of its key.
+    /// The tag of a pair is the position of its key.
     pairs: Scattered,
 }
 
-/// The groups and pairs of the current shares. A partition is `None` until it has any.
-/// The fields without a lock or an atomic change only with exclusive access to
-/// `Groups::partitions`.
+/// The groups and pairs of the current pass. A partition is `None` while it is empty. The fields without a lock or
+/// an atomic change only with exclusive access to `Groups::partitions`.
 pub(super) struct Partitions {
     /// The partitions of `tables` that this pass covers.
     pub group_share: Share,
     /// The partitions of `pairs` that this pass covers.
     pub value_share: Share,
-    /// Whether an earlier pass has computed everything of these groups, except for some different values.
+    /// Whether an earlier pass has computed everything of these groups, except for some distinct values.
     pub counts_only_values: bool,
     /// The groups of each partition. A worker holds one of these locks at a time.
     pub tables: Vec<Mutex<Option<Table>>>,
-    /// For each function. Empty unless it counts different values.
+    /// For each function. Empty unless it counts distinct values.
     pub pairs: Vec<Vec<Mutex<Option<ByteSet>>>>,
     /// The estimated memory of `tables`. A worker adds to it after each batch, without the lock of
     /// a table.
@@ -157,7 +155,7 @@ impl Partitions {
         Ok(())
     }
 
-    /// Adds everything except for the different values, and notes the ids of the groups.
+    /// Adds everything except for the distinct values, and notes the ids of the groups.
     fn add_to_tables(
         &self,
         aggregation: &Aggregation,
@@ -201,7 +199,7 @@ impl Partitions {
 
 /// Collects the values of one function for the keys of a batch.
 pub(super) struct Pairs<'a> {
-    /// Has the shares of the pass, and counts the memory of the new pairs.
+    /// Has the partition ranges of the pass, and counts the memory of the new pairs.
     partitions: &'a Partitions,
     /// The element of `Partitions::pairs` for this function. All workers share it, and `flush`
     /// locks one set at a time.
@@ -211,7 +209,8 @@ pub(super) struct Pairs<'a> {
 }
 
 impl Pairs<'_> {
-    /// Adds a value to the group of the key at the position `key`, if both belong to this pass. `encode` appends its encoding.
+    /// Adds a value to the group of the key at the position `key`, if both belong to this pass. `encode` appends
+    /// its encoding.
     #[inline]
     pub fn add(
         &mut self,

@@ -1,7 +1,7 @@
 //! Keeps the groups within their memory, by computing them in several passes over the records (`share.rs`).
 //!
-//! The first pass for a share of the groups computes all of their values. Further passes for the same groups only count
-//! further shares of the different values.
+//! The first pass for a range of group partitions computes all functions. Further passes for the same groups only
+//! count the distinct values in further ranges of value partitions.
 
 use super::Groups;
 use super::partitions::{Partitions, group_of, partition_in, position_in, too_many};
@@ -14,12 +14,12 @@ use crate::limits::AGGREGATE_RESULT_BYTES_MAX;
 
 /// Computing the results of groups with this much memory is worth a thread.
 const WORKER_BYTES_MIN: u64 = 512 << 10;
-/// Dropping groups rebuilds all sets of pairs. So that this is rare, one of so many partitions is dropped at once.
+/// Evicting groups rebuilds all sets of pairs. To make this rare, a quarter of the partitions is evicted at once.
 const DROPPED_ONE_IN: usize = 4;
 
 impl Groups<'_> {
-    /// Ends a pass over the records. Returns true if the caller must add the same records again, because not everything
-    /// fitted into memory. Returns `too_large` if the result is too large.
+    /// Ends a pass over the records. Returns true if the caller must add the same records again, because not
+    /// everything fitted into memory. Returns `too_large` if the result is too large.
     pub fn next_pass(&mut self) -> Result<bool> {
         let partitions = self.partitions.get_mut();
         partitions.end_value_share();
@@ -64,7 +64,7 @@ impl Groups<'_> {
         Err(error.note("use a limit, a filter, or longer periods"))
     }
 
-    /// If the memory is full, leaves some of the groups or of the different values to a later pass.
+    /// If the memory is full, leaves some of the groups or of the distinct values to a later pass.
     pub(super) fn make_room(&self) -> Result<()> {
         if self.partitions.read().bytes() <= self.bytes_max {
             return Ok(());
@@ -78,7 +78,7 @@ impl Groups<'_> {
 }
 
 impl Partitions {
-    /// Keeps only the numbers of the different values.
+    /// Keeps only the numbers of the distinct values.
     fn end_value_share(&mut self) {
         self.pairs.iter_mut().flatten().for_each(|set| *set.get_mut() = None);
         *self.pairs_bytes.get_mut() = 0;

@@ -11,7 +11,7 @@ use crate::collection::query::order;
 use crate::document::Value;
 use crate::error::Result;
 
-/// A group with the position in the requested order.
+/// The results of one group, with its key for the requested sort.
 #[derive(Clone)]
 pub(super) struct Row {
     position: Vec<u8>,
@@ -33,7 +33,7 @@ impl Row {
     }
 }
 
-/// Rows in no order. They include the first ones of all groups that were added.
+/// Unsorted rows. They include all groups so far that are within the limit.
 pub(super) struct Ranking<'a> {
     aggregation: &'a Aggregation,
     pub rows: Vec<Row>,
@@ -42,7 +42,7 @@ pub(super) struct Ranking<'a> {
     limit: usize,
     /// A row that is beyond the limit. Rows after it are not computed.
     excluded: Option<Row>,
-    /// The position of the row that is being computed.
+    /// A buffer for the sort key of the row that is being computed.
     position: Vec<u8>,
 }
 
@@ -98,7 +98,8 @@ impl<'a> Ranking<'a> {
         }
     }
 
-    /// Computes the position of the group `at`, and its results. Returns `None` if it is known to be beyond the limit.
+    /// Computes the sort key and the results of the group `at`. Returns `None` if it is known to be beyond the
+    /// limit.
     fn row(&mut self, table: &Table, at: usize) -> Result<Option<Row>> {
         let measures = &self.aggregation.measures;
         let key = table.keys.list.get(at);

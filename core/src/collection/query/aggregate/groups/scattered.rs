@@ -1,5 +1,5 @@
-//! A batch of keys or values, sorted into their partitions. So a worker locks each partition once for the whole batch, and
-//! its lookups stay within one small table for a while.
+//! A batch of keys or values, sorted into their partitions. So a worker locks each partition once for the whole
+//! batch, and its lookups stay within one small table for a while.
 
 use parking_lot::Mutex;
 
@@ -10,7 +10,7 @@ use crate::error::Result;
 /// The strings of a batch are read out of order, so they should stay in the processor's cache.
 const BYTES_MAX: usize = 1 << 20;
 
-/// Byte strings. Each has a partition, and an *owner*: a number by which the caller finds what belongs to it.
+/// Byte strings. Each has a partition and a *tag*, a number by which the caller finds its own data for the string.
 pub(super) struct Scattered {
     pub strings: ByteList,
     owners: Vec<u32>,
@@ -58,8 +58,8 @@ impl Scattered {
         self.members.iter_mut().for_each(Vec::clear);
     }
 
-    /// Calls `visit` for each partition of `share` that has strings: with its number, its locked content, and the positions
-    /// of these strings. Partitions that other workers have locked come last.
+    /// Calls `visit` for each partition of `share` that has strings: with its number, its locked content, and the
+    /// positions of these strings. Partitions that other workers have locked come last.
     pub fn each_locked<T>(
         &self,
         partitions: &[Mutex<T>],

@@ -1,4 +1,4 @@
-//! Some groups with their values: those of one partition, or those that a worker has collected.
+//! A hash table of groups and their accumulators, for one partition or for the pending records of one worker.
 
 use super::measured::Measured;
 use crate::collection::query::aggregate::Aggregation;

@@ -35,7 +35,8 @@ pub(super) fn case() -> impl Strategy<Value = Case> {
     )
 }
 
-/// A case in which `a` and `o` have texts, with word indexes next to the others, and searches next to other conditions.
+/// A case in which `a` and `o` have texts, with word indexes next to the others, and searches next to other
+/// conditions.
 pub(super) fn case_with_words() -> impl Strategy<Value = Case> {
     let texts = prop::collection::vec((text(0..6), text(0..4), text(0..4)), 17);
     let fields = [&["$words"][..], &["$words(a)"], &["$words(o.x)"], &["$words(a)", "$words(o.x)"]];
@@ -220,7 +221,7 @@ fn operators() -> impl Strategy<Value = Object> {
     prop::collection::vec(one, 1..4).prop_map(|operators| operators.into_iter().collect())
 }
 
-/// Conditions on a record's own values.
+/// Conditions on a record's metadata.
 fn own() -> impl Strategy<Value = (String, Value)> {
     let side = select(vec!["$eq", "$gt", "$gte", "$lt", "$lte", "$ne"]);
     let key = (0..18_u32).prop_map(|at| Value::String(format!("k{at:02}")));
