@@ -41,7 +41,11 @@ pub struct Builder<'a> {
 }
 
 /// A run that is merged into another one.
-type Input = (Arc<Run>, bool);
+struct MergeInput {
+    run: Arc<Run>,
+    /// Whether the run exists only for this merge, which then deletes it.
+    is_temporary: bool,
+}
 
 impl<'a> Builder<'a> {
     /// `cancel` is checked between steps, and ends the work with an error.
@@ -74,30 +78,30 @@ impl<'a> Builder<'a> {
             .collect();
         let key = of_map().next().map_or_else(|| self.first_key(), |run| Ok(run.footer.key))?;
         // Each level has the results of merges of the level below it.
-        let mut levels: Vec<Vec<Input>> = vec![Vec::new()];
+        let mut levels: Vec<Vec<MergeInput>> = vec![Vec::new()];
         let mut first = seqs.start;
         while first < seqs.end {
             let here = usable.iter().filter(|run| run.seqs().start == first);
             let input = match here.max_by_key(|run| (run.seqs().end, run.erased)) {
-                Some(run) => (Arc::clone(run), false),
+                Some(run) => MergeInput { run: Arc::clone(run), is_temporary: false },
                 None => {
                     let next =
                         usable.iter().map(|run| run.seqs().start).filter(|start| *start > first);
                     let end = next.fold(seqs.end.min(first + PIECE_LEAVES), u64::min);
-                    (self.piece(first..end, key)?, true)
+                    MergeInput { run: self.piece(first..end, key)?, is_temporary: true }
                 }
             };
-            if input.0.seqs() == seqs && input.0.compare_erased(self.erased).is_eq() {
-                return Ok(input.0);
+            if input.run.seqs() == seqs && input.run.compare_erased(self.erased).is_eq() {
+                return Ok(input.run);
             }
-            first = input.0.seqs().end;
+            first = input.run.seqs().end;
             levels[0].push(input);
             let mut level = 0;
             while first < seqs.end && levels[level].len() == INPUTS_MAX {
                 let merged = self.merge(&std::mem::take(&mut levels[level]))?;
                 level += 1;
                 levels.resize_with(levels.len().max(level + 1), Vec::new);
-                levels[level].push((merged, true));
+                levels[level].push(MergeInput { run: merged, is_temporary: true });
             }
         }
         self.merge(&levels.into_iter().rev().flatten().collect::<Vec<_>>())
@@ -156,9 +160,14 @@ impl<'a> Builder<'a> {
     }
 
     /// Merges neighbouring runs, without the entries of erased records.
-    fn merge(&self, inputs: &[Input]) -> Result<Arc<Run>> {
-        let runs = || inputs.iter().map(|(run, _)| &**run);
-        let (first, last) = (&inputs[0].0, &inputs[inputs.len() - 1].0);
+    fn merge(&self, inputs: &[MergeInput]) -> Result<Arc<Run>> {
+        let runs = || inputs.iter().map(|input| &*input.run);
+        let first = &inputs[0].run;
+        let last = &inputs[inputs.len() - 1].run;
+        debug_assert!(
+            inputs.windows(2).all(|pair| pair[0].run.seqs().end == pair[1].run.seqs().start),
+            "the runs of a merge cover their leaves in order and without gaps"
+        );
         // The masks depend on the number of entries, so it must be known first.
         let entries = runs().map(|run| self.entries_left(run)).sum::<Result<u64>>()?;
         let reach = runs().map(|run| run.footer.reach).fold(u64::MAX, u64::min);
@@ -198,8 +207,8 @@ impl<'a> Builder<'a> {
         let run = writer.finish(self.is_durable)?;
         inputs
             .iter()
-            .filter(|(_, is_scratch)| *is_scratch)
-            .try_for_each(|(run, _)| self.folder.remove(&run.path))?;
+            .filter(|input| input.is_temporary)
+            .try_for_each(|input| self.folder.remove(&input.run.path))?;
         Ok(Arc::new(run))
     }
 

@@ -40,6 +40,16 @@ pub struct Counted {
     pub hidden: Vec<Hash>,
 }
 
+/// The state from which the running totals of a batch are computed.
+pub(super) struct TotalsStart<'a> {
+    /// The masks that hide the totals of the run.
+    pub masks: &'a Masks,
+    /// The position of the batch's first entry in the run.
+    pub position: u64,
+    /// The totals before this entry.
+    pub totals: Totals,
+}
+
 impl Batch {
     /// Adds the entry whose value is in `bytes` from `start` on.
     pub fn end_entry(&mut self, start: usize, facts: Facts) {
@@ -117,12 +127,9 @@ impl Batch {
 
     /// The hashes of the entries in the tree of their run. Only an index map has running totals, and so
     /// `totals_start`.
-    pub(super) fn leaf_hashes(
-        &self,
-        counting: Option<(&Masks, u64, Totals)>,
-    ) -> (Vec<Hash>, Counted) {
+    pub(super) fn leaf_hashes(&self, counting: Option<TotalsStart<'_>>) -> (Vec<Hash>, Counted) {
         let chains = self.items.iter().map(|(_, facts)| &facts.chain);
-        let Some((masks, first, mut running)) = counting else {
+        let Some(TotalsStart { masks, position: first, totals: mut running }) = counting else {
             return (chains.copied().collect(), Counted::default());
         };
         let add = |(_, facts): &(_, Facts)| {

@@ -52,11 +52,14 @@ struct Leaves {
 }
 
 /// An entry in its page.
-struct Held(Rc<Node>, usize);
+struct Held {
+    page: Rc<Node>,
+    index: usize,
+}
 
 impl Held {
     fn entry(&self) -> Entry<'_> {
-        self.0.entries.get(self.1).0
+        self.page.entries.get(self.index).0
     }
 }
 
@@ -78,7 +81,7 @@ impl<'a> Merged<'a> {
         let mut least: Option<(usize, Held)> = None;
         for (at, left) in self.left.iter().enumerate().filter(|(_, left)| !left.is_empty()) {
             let (page, place) = self.readers[at].entry(left.start)?;
-            let held = Held(page, place);
+            let held = Held { page, index: place };
             if least.as_ref().is_none_or(|(_, least)| held.entry() < least.entry()) {
                 least = Some((at, held));
             }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::entries::Counted;
+use super::entries::{Counted, TotalsStart};
 use super::pages::{self, Child, FOOTER, FRAME_BYTES, PAGE_ITEMS, PAGE_LEVELS};
 use super::writer::root_of;
 use super::{Batch, Facts, Run};
@@ -54,7 +54,8 @@ impl<'r> Scan<'r> {
 
     /// Goes to the next entry. Returns false after the last one.
     pub fn advance(&mut self) -> Result<bool> {
-        (self.at, self.position) = (self.at + 1, self.position + 1);
+        self.at += 1;
+        self.position += 1;
         if self.position + 1 >= self.run.footer.count {
             return Ok(false);
         }
@@ -133,7 +134,7 @@ impl<'r> Reader<'r> {
     /// The number of entries below `bound`.
     pub fn rank(&self, bound: &Bound) -> Result<u64> {
         let mut number = 0;
-        for height in (1..=self.run.top.1).rev() {
+        for height in (1..=self.run.top.height).rev() {
             let below =
                 self.page(height, number)?.children.partition_point(|child| child.first < *bound);
             number = number << PAGE_LEVELS | below.saturating_sub(1) as u64;
@@ -159,13 +160,13 @@ impl<'r> Reader<'r> {
             return Ok(node.clone());
         }
         let path = &self.run.path;
-        let (top, top_height) = &self.run.top;
-        let place = match height < *top_height {
+        let top = &self.run.top;
+        let place = match height < top.height {
             true => {
                 let parent = self.page(height + 1, number >> PAGE_LEVELS)?;
                 parent.children.get(number as usize % PAGE_ITEMS).map(|child| child.place.clone())
             }
-            false => Some(top.place.clone()),
+            false => Some(top.handle.place.clone()),
         };
         let place = place.ok_or_else(|| pages::damaged(path, 0))?;
         let mut bytes = vec![0; (place.end - place.start) as usize];
@@ -187,7 +188,11 @@ impl<'r> Reader<'r> {
         if height == 0 {
             let before = pages::take_entries(content, &footer.definition, &mut node.entries)?;
             let masks = footer.masks();
-            let counting = masks.as_ref().map(|masks| (masks, number << PAGE_LEVELS, before));
+            let counting = masks.as_ref().map(|masks| TotalsStart {
+                masks,
+                position: number << PAGE_LEVELS,
+                totals: before,
+            });
             (node.hashes, node.counted) = node.entries.leaf_hashes(counting);
             return Some(node);
         }

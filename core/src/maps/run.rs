@@ -45,8 +45,16 @@ pub struct Run {
     /// The length of the file.
     pub bytes: u64,
     /// The root of the B-tree.
-    pub(super) top: (Child, u8),
+    pub(super) top: RootPage,
     pub(super) pool: Arc<FilePool>,
+}
+
+/// The highest page of a run.
+#[derive(Clone, Debug)]
+pub(super) struct RootPage {
+    pub handle: Child,
+    /// Pages with entries have the height 0.
+    pub height: u8,
 }
 
 impl Footer {
@@ -88,7 +96,7 @@ impl Run {
 
     /// The root of its tree.
     pub fn tree(&self) -> Hash {
-        self.top.0.hash
+        self.top.handle.hash
     }
 
     /// `Less` if it may have entries of `erased` records, and `Greater` if it lacks those of others.
@@ -104,8 +112,14 @@ impl Run {
     pub(super) fn put_footer(&self, out: &mut Vec<u8>, offset: u64) {
         let Footer { definition, key, seqs, reach, count, log_root } = &self.footer;
         let place = pages::frame(out, offset, FOOTER, |out| {
-            let numbers =
-                [seqs.start, seqs.end, *reach, *count, self.top.1.into(), self.kinds.len() as u64];
+            let numbers = [
+                seqs.start,
+                seqs.end,
+                *reach,
+                *count,
+                self.top.height.into(),
+                self.kinds.len() as u64,
+            ];
             numbers.into_iter().for_each(|number| varint::put(out, number));
             for (field, kinds) in definition.fields().zip(&self.kinds) {
                 put_bytes(field.as_bytes(), out);
@@ -113,7 +127,7 @@ impl Run {
             }
             put_bytes(definition.sum().unwrap_or_default().as_bytes(), out);
             out.extend(key.iter().chain(log_root));
-            pages::put_child(&self.top.0, out);
+            pages::put_child(&self.top.handle, out);
         });
         out.extend(((place.end - place.start) as u32).to_le_bytes());
     }
@@ -145,7 +159,7 @@ impl Run {
     }
 }
 
-fn take_footer(from: &mut &[u8]) -> Option<(Footer, Vec<Kinds>, (Child, u8))> {
+fn take_footer(from: &mut &[u8]) -> Option<(Footer, Vec<Kinds>, RootPage)> {
     let mut number = || varint::take(from);
     let seqs = number()?..number()?;
     let reach = number()?;
@@ -162,5 +176,6 @@ fn take_footer(from: &mut &[u8]) -> Option<(Footer, Vec<Kinds>, (Child, u8))> {
     let definition = Definition::new(&fields, sum).ok()?;
     let footer = Footer { definition, key: take(from)?, seqs, reach, count, log_root: take(from)? };
     let is_possible = !footer.seqs.is_empty() && count >= 2 && height < 15;
-    is_possible.then_some((footer, kinds, (pages::take_child(from)?, height as u8)))
+    let root_page = RootPage { handle: pages::take_child(from)?, height: height as u8 };
+    is_possible.then_some((footer, kinds, root_page))
 }

@@ -3,8 +3,9 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use super::entries::TotalsStart;
 use super::pages::{self, Child, PAGE_ITEMS, PAGE_LEVELS};
-use super::run::header;
+use super::run::{RootPage, header};
 use super::{Batch, Facts, Folder, Footer, Run};
 use crate::disk::VfsFile;
 use crate::disk::replace::temporary_path;
@@ -106,7 +107,7 @@ impl<'f> Writer<'f> {
             erased: self.erased,
             path: self.path.clone(),
             bytes: 0,
-            top: (self.orphans[height].remove(0), height as u8),
+            top: RootPage { handle: self.orphans[height].remove(0), height: height as u8 },
             pool: self.folder.pool.clone(),
         };
         run.put_footer(&mut self.out, self.offset);
@@ -123,8 +124,12 @@ impl<'f> Writer<'f> {
 
     fn put_batch(&mut self) {
         let batch = std::mem::take(&mut self.batch);
-        let (hashes, counted) =
-            batch.leaf_hashes(self.masks.as_ref().map(|it| (it, self.position, self.totals)));
+        let counting = self.masks.as_ref().map(|masks| TotalsStart {
+            masks,
+            position: self.position,
+            totals: self.totals,
+        });
+        let (hashes, counted) = batch.leaf_hashes(counting);
         let (whole, rest) = hashes.split_at(hashes.len() / PAGE_ITEMS * PAGE_ITEMS);
         let mut roots = (1..PAGE_LEVELS).fold(parents(whole), |nodes, _| parents(&nodes));
         roots.extend((!rest.is_empty()).then(|| root_of(rest)));

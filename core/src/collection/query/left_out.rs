@@ -137,11 +137,20 @@ impl Subject {
 #[derive(Debug, Default)]
 pub(crate) struct Notations {
     /// The first notation of each class of values in each sort field.
-    first: Vec<(usize, Unfit, Option<String>)>,
+    first: Vec<SeenNotation>,
     /// The sort fields, by position, and the classes whose values may be sorted wrongly.
     mixed: Vec<(usize, Unfit)>,
     /// For each sort field, whether a record had a value.
     has_value: [bool; SORT_FIELDS_MAX],
+}
+
+/// The notation of the first value of one class in a sort field.
+#[derive(Debug)]
+struct SeenNotation {
+    /// The position of the field in the sort.
+    sort_field: usize,
+    class: Unfit,
+    notation: Option<String>,
 }
 
 impl Notations {
@@ -153,12 +162,13 @@ impl Notations {
             let value = source.field(path)?.into_value();
             self.has_value[at] |= !value.is_null();
             let Some((class, own)) = notation(&value) else { continue };
-            let first = self.first.iter().find(|first| first.0 == at && first.1 == class);
-            let is_mixed = own.is_none() || first.is_some_and(|first| first.2 != own);
+            let first =
+                self.first.iter().find(|first| first.sort_field == at && first.class == class);
+            let is_mixed = own.is_none() || first.is_some_and(|first| first.notation != own);
             if is_mixed && !self.mixed.contains(&(at, class.clone())) {
                 self.mixed.push((at, class));
             } else if first.is_none() {
-                self.first.push((at, class, own));
+                self.first.push(SeenNotation { sort_field: at, class, notation: own });
             }
         }
         Ok(())

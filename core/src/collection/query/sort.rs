@@ -27,7 +27,11 @@ pub struct SortKey {
 /// Arrays are compared as a whole, and missing fields as null. Records that are equal in all fields
 /// are ordered by ascending sequence number, unless `-$seq` was given.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Sort(Vec<SortKey>, Option<Arc<EventTime>>);
+pub struct Sort {
+    fields: Vec<SortKey>,
+    /// Present if one of the fields is compared as the event time.
+    event_time: Option<Arc<EventTime>>,
+}
 
 impl Sort {
     /// Parses fields; `-field` means descending. Returns `invalid_argument` with the invalid field.
@@ -48,7 +52,7 @@ impl Sort {
         if let Some(seq) = keys.iter().position(|key| key.target == Target::Seq) {
             keys.truncate(seq + 1);
         }
-        Ok(Sort(keys, None))
+        Ok(Sort { fields: keys, event_time: None })
     }
 
     /// The order in which an index is read.
@@ -58,53 +62,54 @@ impl Sort {
             descending: field.descending,
         };
         let newest_first = SortKey { target: Target::Seq, descending: true };
-        Sort(fields.fields().iter().map(key).chain([newest_first]).collect(), None)
+        let fields = fields.fields().iter().map(key).chain([newest_first]).collect();
+        Sort { fields, event_time: None }
     }
 
     /// The order that these fields have in a collection with this event time.
     pub(crate) fn with_event_time(mut self, time: &Arc<EventTime>) -> Self {
-        for key in self.0.iter_mut().filter(|key| time.orders(&key.target)) {
+        for key in self.fields.iter_mut().filter(|key| time.orders(&key.target)) {
             key.target = Target::Field(time.field().clone());
-            self.1 = Some(time.clone());
+            self.event_time = Some(time.clone());
         }
         self
     }
 
     /// Whether a field is read as the event time. No index and no column has this order.
     pub(crate) fn reads_times(&self) -> bool {
-        self.1.is_some()
+        self.event_time.is_some()
     }
 
     /// The event time, if `key` is read as it.
     pub(super) fn time_of(&self, key: &SortKey) -> Option<&Arc<EventTime>> {
-        self.1.as_ref().filter(|time| key.target.field() == Some(time.field()))
+        self.event_time.as_ref().filter(|time| key.target.field() == Some(time.field()))
     }
 
     /// Whether no order is requested.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.fields.is_empty()
     }
 
     /// The effective fields, in order.
     pub fn fields(&self) -> &[SortKey] {
-        &self.0
+        &self.fields
     }
 
     /// The fields as users write them.
     pub fn to_strings(&self) -> Vec<String> {
         let sign = |key: &SortKey| if key.descending { "-" } else { "" };
-        self.0.iter().map(|key| format!("{}{}", sign(key), key.target.as_str())).collect()
+        self.fields.iter().map(|key| format!("{}{}", sign(key), key.target.as_str())).collect()
     }
 
     /// The document fields that are compared.
     pub fn paths(&self) -> impl Iterator<Item = &FieldPath> {
-        self.0.iter().filter_map(|key| key.target.field())
+        self.fields.iter().filter_map(|key| key.target.field())
     }
 
     /// The sort key of a record. Its bytes have the requested order. Fails only if reading from the source fails.
     pub fn key_of(&self, source: &impl Source) -> Result<Vec<u8>> {
-        let mut out = Vec::with_capacity(self.0.len() * 12 + 8);
-        for key in &self.0 {
+        let mut out = Vec::with_capacity(self.fields.len() * 12 + 8);
+        for key in &self.fields {
             match &key.target {
                 Target::Key => order::encode_text(source.key()?, key.descending, &mut out),
                 Target::Seq => put_seq(source.seq(), key.descending, &mut out),
@@ -130,7 +135,7 @@ impl Sort {
                 }
             }
         }
-        if self.0.last().is_none_or(|key| key.target != Target::Seq) {
+        if self.fields.last().is_none_or(|key| key.target != Target::Seq) {
             put_seq(source.seq(), false, &mut out);
         }
         Ok(out)

@@ -63,7 +63,26 @@ pub(super) fn compare(older: Side<'_>, newer: Side<'_>) -> Vec<Violation> {
 /// A pair of an older and a newer node, and how the comparison has reached it.
 struct Step<'n> {
     pair: (NodeId, NodeId),
-    from: Option<(usize, Option<&'n str>, &'static str)>,
+    /// `None` for the roots.
+    from: Option<Transition<'n>>,
+}
+
+/// The move from a pair of nodes to the pair for one of their fields or items.
+#[derive(Clone, Copy)]
+struct Transition<'n> {
+    parent_step: usize,
+    /// The field. `None` for any item and any unnamed field.
+    name: Option<&'n str>,
+    /// The keyword to report if the newer node accepts nothing.
+    rule: &'static str,
+}
+
+/// The values that the older node accepts, and that violate the same rule of the newer one.
+struct Rejection<'v> {
+    violation: Violation,
+    /// The first of these values.
+    value: &'v Value,
+    count: u64,
 }
 
 struct Comparison<'n> {
@@ -84,7 +103,7 @@ impl<'n> Comparison<'n> {
         if newer_id == ANYTHING || older.kinds.is_empty() {
             return;
         }
-        if let (NOTHING, Some((_, _, rule))) = (newer_id, self.steps[step].from) {
+        if let (NOTHING, Some(Transition { rule, .. })) = (newer_id, self.steps[step].from) {
             return self.report(step, rule, "no value is accepted any more");
         }
         let (tried, open) = split(older);
@@ -143,22 +162,22 @@ impl<'n> Comparison<'n> {
     /// every violated rule with the first value and the number of values.
     fn try_values<'v>(&mut self, step: usize, values: impl Iterator<Item = &'v Value>) {
         let (older_id, newer_id) = self.steps[step].pair;
-        let mut broken: Vec<(Violation, &Value, u64)> = Vec::new();
+        let mut broken: Vec<Rejection<'v>> = Vec::new();
         for value in values {
             self.work += 1;
             if first_fault(self.older, older_id, value).is_some() {
                 continue;
             }
             let Some(fault) = first_fault(self.newer, newer_id, value) else { continue };
-            let same = |other: &&mut (Violation, &Value, u64)| {
-                other.0.rule == fault.rule && other.0.path == fault.path
+            let same = |other: &&mut Rejection<'v>| {
+                other.violation.rule == fault.rule && other.violation.path == fault.path
             };
             match broken.iter_mut().find(same) {
-                Some((_, _, count)) => *count += 1,
-                None => broken.push((fault, value, 1)),
+                Some(rejection) => rejection.count += 1,
+                None => broken.push(Rejection { violation: fault, value, count: 1 }),
             }
         }
-        for (fault, value, count) in broken {
+        for Rejection { violation: fault, value, count } in broken {
             let more = if count > 1 { format!(" and {} more", count - 1) } else { String::new() };
             let example = shorten(Found(value), VIOLATION_FOUND_CHARS_MAX / 2);
             let found = format_args!("{example}{more} not accepted any more");
@@ -271,7 +290,8 @@ impl<'n> Comparison<'n> {
         // further pairs.
         if pair.1 == NOTHING || self.seen.insert(pair) {
             self.work += 1;
-            self.steps.push(Step { pair, from: Some((from, name, rule)) });
+            self.steps
+                .push(Step { pair, from: Some(Transition { parent_step: from, name, rule }) });
         }
     }
 
@@ -287,9 +307,9 @@ impl<'n> Comparison<'n> {
     fn path(&self, step: usize) -> String {
         let mut names = Vec::new();
         let mut at = step;
-        while let Some((from, name, _)) = self.steps[at].from {
+        while let Some(Transition { parent_step, name, .. }) = self.steps[at].from {
             names.push(name.unwrap_or("*"));
-            at = from;
+            at = parent_step;
         }
         names.reverse();
         names.join(".")

@@ -24,7 +24,16 @@ pub(super) struct Nodes {
     /// For each subschema with a default, the node that is created from this subschema only.
     pub(super) of_defaults: Vec<(PartId, NodeId)>,
     /// The edges that have a default.
-    pub(super) filled_from: Vec<(NodeId, usize, PartId)>,
+    pub(super) filled_from: Vec<DefaultEdge>,
+}
+
+/// A field with a default.
+pub(super) struct DefaultEdge {
+    pub(super) node: NodeId,
+    /// The index of the field among the edges of `node`.
+    pub(super) edge: usize,
+    /// The subschema that contains the default.
+    pub(super) part: PartId,
 }
 
 /// Creates the nodes of `parts`. References must be resolved.
@@ -63,7 +72,7 @@ struct Maker<'p, 's> {
     /// The subschemas from which each node was created.
     sets: Vec<Arc<[PartId]>>,
     nodes: Vec<Node>,
-    filled_from: Vec<(NodeId, usize, PartId)>,
+    filled_from: Vec<DefaultEdge>,
     work: usize,
 }
 
@@ -222,7 +231,7 @@ impl Maker<'_, '_> {
         if let Some(part) = default {
             let edge = self.nodes[node].edges.len();
             self.nodes[node].defaults.push(edge);
-            self.filled_from.push((node, edge, part));
+            self.filled_from.push(DefaultEdge { node, edge, part });
         }
         let starts: Vec<PartId> = children.iter().map(|(part, _)| *part).collect();
         let by_order = |other: &Arc<str>| order::compare_names(other, name);

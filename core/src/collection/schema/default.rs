@@ -7,7 +7,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use super::check::check;
-use super::compile::Nodes;
+use super::compile::{DefaultEdge, Nodes};
 use super::findings::{Findings, Found, Path};
 use super::node::{EdgeCursor, Filling, Node, NodeId};
 use super::part::{Part, PartId, Pointer};
@@ -129,7 +129,7 @@ pub(super) fn complete(nodes: &mut Nodes, parts: &[Part<'_>], faults: &mut Findi
     let mut completer = Completer {
         nodes: &nodes.list,
         parts,
-        from: nodes.filled_from.iter().map(|(node, at, part)| ((*node, *at), *part)).collect(),
+        from: nodes.filled_from.iter().map(|it| ((it.node, it.edge), it.part)).collect(),
         done: HashMap::new(),
         bytes: 0,
     };
@@ -151,11 +151,11 @@ pub(super) fn complete(nodes: &mut Nodes, parts: &[Part<'_>], faults: &mut Findi
         }
     };
     let mut finished = Vec::new();
-    for (node, at, part) in &nodes.filled_from {
-        let child = nodes.list[*node].edges[*at].node;
+    for DefaultEdge { node, edge, part } in &nodes.filled_from {
+        let child = nodes.list[*node].edges[*edge].node;
         let filling = completer.complete(*part, child, 2);
         judge(*part, child, &filling);
-        finished.push((*node, *at, filling.ok()));
+        finished.push((*node, *edge, filling.ok()));
     }
     // Defaults that no missing field uses must be valid too.
     for (part, node) in &nodes.of_defaults {

@@ -51,7 +51,7 @@ impl<'s> Reader<'s, '_> {
                 "$defs" => drop(self.schemas(at, "$defs", value)),
                 "definitions" => drop(self.schemas(at, "definitions", value)),
                 "additionalProperties" => {
-                    let place = (at, "additionalProperties", Step::Only);
+                    let place = Place::new(at, "additionalProperties", Step::Only);
                     let additional = self.schema(place, value);
                     self.parts.list[at].additional = Some(additional);
                 }
@@ -60,17 +60,19 @@ impl<'s> Reader<'s, '_> {
                     self.fault(at, word, expected, value);
                 }
                 "items" => {
-                    self.parts.list[at].items = Some(self.schema((at, "items", Step::Only), value));
+                    self.parts.list[at].items =
+                        Some(self.schema(Place::new(at, "items", Step::Only), value));
                 }
                 "prefixItems" => self.parts.list[at].prefix = self.array(at, "prefixItems", value),
                 "allOf" => self.parts.list[at].all_of = self.array(at, "allOf", value),
                 "anyOf" => self.parts.list[at].any_of = self.array(at, "anyOf", value),
                 "oneOf" => self.parts.list[at].one_of = self.array(at, "oneOf", value),
                 "not" => {
-                    self.parts.list[at].not = Some(self.schema((at, "not", Step::Only), value));
+                    self.parts.list[at].not =
+                        Some(self.schema(Place::new(at, "not", Step::Only), value));
                 }
                 "propertyNames" => {
-                    let names = self.schema((at, "propertyNames", Step::Only), value);
+                    let names = self.schema(Place::new(at, "propertyNames", Step::Only), value);
                     self.parts.list[at].names = Some(names);
                 }
                 "patternProperties" => self.patterned(at, value),
@@ -280,7 +282,9 @@ impl<'s> Reader<'s, '_> {
             return Vec::new();
         };
         map.iter()
-            .map(|(name, value)| (name, self.schema((at, keyword, Step::Name(name)), value)))
+            .map(|(name, value)| {
+                (name, self.schema(Place::new(at, keyword, Step::Name(name)), value))
+            })
             .collect()
     }
 
@@ -291,7 +295,9 @@ impl<'s> Reader<'s, '_> {
             return Vec::new();
         };
         let places = schemas.iter().enumerate();
-        places.map(|(index, each)| self.schema((at, keyword, Step::Index(index)), each)).collect()
+        places
+            .map(|(index, each)| self.schema(Place::new(at, keyword, Step::Index(index)), each))
+            .collect()
     }
 
     fn schema(&mut self, place: Place<'s>, value: &'s Value) -> PartId {
@@ -301,7 +307,7 @@ impl<'s> Reader<'s, '_> {
         match value {
             Value::Object(source) => self.read(at, source),
             Value::Bool(accepts) => self.parts.list[at].never = !accepts,
-            _ => self.fault(at, place.1, "a schema: an object, true or false", value),
+            _ => self.fault(at, place.keyword, "a schema: an object, true or false", value),
         }
         at
     }

@@ -25,8 +25,19 @@ pub(super) enum Step<'s> {
     Index(usize),
 }
 
-/// The parent subschema, the keyword, and the position below it.
-pub(super) type Place<'s> = (PartId, &'static str, Step<'s>);
+/// The location of a subschema in its parent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Place<'s> {
+    pub(super) parent: PartId,
+    pub(super) keyword: &'static str,
+    pub(super) step: Step<'s>,
+}
+
+impl<'s> Place<'s> {
+    pub(super) fn new(parent: PartId, keyword: &'static str, step: Step<'s>) -> Self {
+        Place { parent, keyword, step }
+    }
+}
 
 /// The values of `enum`, sorted by `order::compare`, or the value of `const`.
 #[derive(Clone, Debug)]
@@ -144,7 +155,7 @@ pub(super) struct Pointer<'p, 's>(pub(super) &'p [Part<'s>], pub(super) PartId);
 
 impl fmt::Display for Pointer<'_, '_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Some((parent, keyword, step)) = self.0[self.1].place else { return Ok(()) };
+        let Some(Place { parent, keyword, step }) = self.0[self.1].place else { return Ok(()) };
         write!(f, "{}/{keyword}", Pointer(self.0, parent))?;
         let name = match step {
             Step::Only => return Ok(()),

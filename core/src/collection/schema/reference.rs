@@ -6,7 +6,7 @@ use std::borrow::Cow;
 
 use super::findings::{Findings, shorten};
 use super::parse::Parts;
-use super::part::{PartId, Pointer, Step};
+use super::part::{PartId, Place, Pointer, Step};
 use crate::limits::{SCHEMA_DEPTH_MAX, VIOLATION_FOUND_CHARS_MAX};
 
 /// Resolves every `$ref`. Invalid ones are reported and then treated as absent.
@@ -123,15 +123,17 @@ fn target(parts: &Parts<'_>, text: &str) -> Result<PartId, &'static str> {
         let keyword = unescaped(keyword).ok_or(SYNTAX)?;
         let find = |words: &[&'static str]| words.iter().find(|word| **word == keyword).copied();
         if let Some(keyword) = find(&["items", "additionalProperties", "propertyNames", "not"]) {
-            at = *parts.children.get(&(at, keyword, Step::Only)).ok_or(PLACE)?;
+            at = *parts.children.get(&Place::new(at, keyword, Step::Only)).ok_or(PLACE)?;
             continue;
         }
         let map = find(&["$defs", "definitions", "properties", "patternProperties"]);
         let array = find(&["allOf", "anyOf", "oneOf", "prefixItems"]);
         let name = unescaped(tokens.next().ok_or(PLACE)?).ok_or(SYNTAX)?;
         let place = match (map, array) {
-            (Some(map), _) => (at, map, Step::Name(name.as_ref())),
-            (_, Some(array)) => (at, array, Step::Index(name.parse().map_err(|_| PLACE)?)),
+            (Some(map), _) => Place::new(at, map, Step::Name(name.as_ref())),
+            (_, Some(array)) => {
+                Place::new(at, array, Step::Index(name.parse().map_err(|_| PLACE)?))
+            }
             (None, None) => return Err(PLACE),
         };
         at = *parts.children.get(&place).ok_or(PLACE)?;

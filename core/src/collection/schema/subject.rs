@@ -282,8 +282,8 @@ pub(super) fn check_marks(source: &Object, parts: &[Part<'_>]) -> Result<()> {
     }
     let mut known = vec![None; parts.len()];
     for at in marked {
-        let mut places = std::iter::successors(parts[at].place, |place| parts[place.0].place);
-        let is_unused = places.any(|place| place.1 == "not");
+        let mut places = std::iter::successors(parts[at].place, |place| parts[place.parent].place);
+        let is_unused = places.any(|place| place.keyword == "not");
         if at == 0 || is_unused || !can_identify(parts, at, &mut known) {
             return Err(Error::invalid(format!(
                 "{MARK:?} at \"#{}\" can match no value; mark a field that contains a text, an integer or an array \

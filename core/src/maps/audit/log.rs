@@ -42,7 +42,16 @@ pub struct Log {
     /// The records that they name.
     pub erased: Positions,
     /// The running totals after each of these erasures that is an expiry.
-    expiries: Vec<(u64, u64)>,
+    expiries: Vec<ExpiryTotal>,
+}
+
+/// The combined effect of the first expiries of a log.
+#[derive(Clone, Copy, Debug, Default)]
+struct ExpiryTotal {
+    /// The number of expired records.
+    records: u64,
+    /// The last leaf that one of the expiries names.
+    last_seq: u64,
 }
 
 /// Returns the leaf that was read at `seq`, or `corrupt` if the ledger lacks it.
@@ -59,9 +68,11 @@ impl Log {
         if let Some(it) =
             erasure.as_ref().filter(|it| LogFacts::is_expiry(it, leaf.actor.as_deref()))
         {
-            let (records, last) = self.expiries.last().copied().unwrap_or_default();
-            let last = last.max(it.positions.last().unwrap_or(0));
-            self.expiries.push((records.saturating_add(it.records), last));
+            let ExpiryTotal { records, last_seq } =
+                self.expiries.last().copied().unwrap_or_default();
+            let last_seq = last_seq.max(it.positions.last().unwrap_or(0));
+            self.expiries
+                .push(ExpiryTotal { records: records.saturating_add(it.records), last_seq });
         }
         Ok(erasure)
     }
@@ -70,10 +81,13 @@ impl Log {
     /// expiry.
     fn check_facts(&self, facts: &LogFacts, reader: &mut LedgerReader) -> Result<Option<String>> {
         let Some((records, until)) = facts.expired else { return Ok(None) };
-        let is_true = match self.expiries.get(self.expiries.partition_point(|it| it.0 < records)) {
-            Some(&(_, last)) => leaf(reader.read_leaf(last)?, last)?.time_us <= until.micros(),
-            None => false,
-        };
+        let is_true =
+            match self.expiries.get(self.expiries.partition_point(|it| it.records < records)) {
+                Some(&ExpiryTotal { last_seq, .. }) => {
+                    leaf(reader.read_leaf(last_seq)?, last_seq)?.time_us <= until.micros()
+                }
+                None => false,
+            };
         Ok((!is_true).then(|| {
             format!(
                 "states that {records} records up to {until} have expired, but the log has fewer"

@@ -51,25 +51,34 @@ pub struct Audit<'a> {
     log: Log,
     runs: Vec<Arc<Run>>,
     /// The erasures before the end of the commitment that is being audited.
-    erased: (Positions, usize, u64),
+    erased: ErasedSoFar,
     /// A record that was erased before the audit could read it.
     lost_seq: Option<u64>,
+}
+
+/// The combined effect of the first erasures of a log.
+#[derive(Default)]
+struct ErasedSoFar {
+    /// The positions that these erasures name.
+    positions: Positions,
+    erasure_count: usize,
+    /// The sum of the numbers of records that they state.
+    record_count: u64,
 }
 
 impl<'a> Audit<'a> {
     /// An audit from the first leaf, whose runs are in the empty `folder`. `cancel` is checked between steps, and
     /// ends the audit with an error.
     pub fn new(ledger: &'a Ledger, folder: &'a Folder, cancel: &'a dyn Cancel) -> Self {
-        let (log, runs, erased) = Default::default();
         Audit {
             ledger,
             folder,
             cancel,
             is_erased: &|_| false,
             is_continued: false,
-            log,
-            runs,
-            erased,
+            log: Log::default(),
+            runs: Vec::new(),
+            erased: ErasedSoFar::default(),
             lost_seq: None,
         }
     }
@@ -117,11 +126,11 @@ impl<'a> Audit<'a> {
                 self.ledger,
                 self.folder,
                 &run.footer.definition,
-                &self.erased.0,
+                &self.erased.positions,
                 self.cancel,
             );
             match run
-                .compare_erased(&self.erased.0)
+                .compare_erased(&self.erased.positions)
                 .is_le()
                 .then(|| builder.make(run.seqs(), std::slice::from_ref(run)))
             {
@@ -143,10 +152,13 @@ impl<'a> Audit<'a> {
     }
 
     fn apply_erasures(&mut self, end: u64) {
-        let (positions, applied, records) = &mut self.erased;
-        for (_, erasure) in self.log.erasures[*applied..].iter().take_while(|(seq, _)| *seq < end) {
+        let ErasedSoFar { positions, erasure_count, record_count } = &mut self.erased;
+        for (_, erasure) in
+            self.log.erasures[*erasure_count..].iter().take_while(|(seq, _)| *seq < end)
+        {
             positions.add(&erasure.positions);
-            (*applied, *records) = (*applied + 1, records.saturating_add(erasure.records));
+            *erasure_count += 1;
+            *record_count = record_count.saturating_add(erasure.records);
         }
     }
 
@@ -176,10 +188,10 @@ impl<'a> Audit<'a> {
         }
         self.log.seen.stated_end = end;
         self.apply_erasures(end);
-        if statement.erased != self.erased.2 {
+        if statement.erased != self.erased.record_count {
             return wrong(format!(
                 "it counts {} erased records, but the log has {}",
-                statement.erased, self.erased.2
+                statement.erased, self.erased.record_count
             ));
         }
         if let Some(why) = self.log.fault_before(end) {
@@ -226,7 +238,7 @@ impl<'a> Audit<'a> {
     /// Builds one map of the commitment at `seq`. Returns `None` if it is valid.
     fn audit_map(&mut self, seq: u64, map: &StatedMap) -> Result<Option<Finding>> {
         let definition = &map.definition;
-        let erased = &self.erased.0;
+        let erased = &self.erased.positions;
         let name = match definition.is_of_keys() {
             true => "the map of the keys".to_owned(),
             false => format!("the map of {:?}", definition.fields().collect::<Vec<_>>().join(",")),

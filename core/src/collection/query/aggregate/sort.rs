@@ -18,9 +18,18 @@ pub(super) enum Column {
     Measure(usize),
 }
 
-/// The values to sort by, and whether each is descending.
+/// One value by which the groups are sorted.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct GroupSortField {
+    pub column: Column,
+    pub descending: bool,
+}
+
+/// The values to sort by.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Order(pub Vec<(Column, bool)>);
+pub(super) struct Order {
+    pub fields: Vec<GroupSortField>,
+}
 
 impl Order {
     /// Parses names of values. Returns `invalid_argument` for a value that the result does not have.
@@ -40,7 +49,7 @@ impl Order {
             let name = format!("{}.{}", measure.function.as_str(), measure.name.as_str());
             (name, Column::Measure(at))
         }));
-        let mut order = Vec::with_capacity(given.len());
+        let mut order: Vec<GroupSortField> = Vec::with_capacity(given.len());
         for text in given {
             let (name, descending) = direction(text);
             let Some((_, column)) = columns.iter().find(|(known, _)| known == name) else {
@@ -49,17 +58,20 @@ impl Order {
                 let detail = format!("the groups have no value {name:?} to sort by; use {known}");
                 return Err(Error::invalid(detail));
             };
-            if order.iter().any(|(other, _)| other == column) {
+            if order.iter().any(|other| other.column == *column) {
                 return Err(Error::invalid(format!("the sort field {name} is given twice")));
             }
-            order.push((*column, descending));
+            order.push(GroupSortField { column: *column, descending });
         }
         // The group keys break ties. So trailing sort fields that only repeat the order of the keys are dropped.
-        let repeats_keys = |fields: &[(Column, bool)]| {
-            fields.iter().enumerate().all(|(at, field)| *field == (Column::By(at), false))
+        let repeats_keys = |fields: &[GroupSortField]| {
+            fields
+                .iter()
+                .enumerate()
+                .all(|(at, field)| field.column == Column::By(at) && !field.descending)
         };
         let length = (0..order.len()).find(|start| repeats_keys(&order[*start..]));
         order.truncate(length.unwrap_or(order.len()));
-        Ok(Order(order))
+        Ok(Order { fields: order })
     }
 }

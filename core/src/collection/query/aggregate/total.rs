@@ -77,7 +77,8 @@ impl Total {
     /// Adds `count` decimal texts with at most `scale` decimals, whose sum is given in millionths.
     pub fn add_texts(&mut self, count: u64, millionths: i128, scale: u8) {
         self.add_amounts(count, millionths, false);
-        (self.has_texts, self.scale) = (true, self.scale.max(scale.into()));
+        self.has_texts = true;
+        self.scale = self.scale.max(scale.into());
     }
 
     /// Adds the numbers of another sum.

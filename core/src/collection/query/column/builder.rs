@@ -51,9 +51,8 @@ struct Collected {
 impl Builder {
     /// Starts without rows. The distinct values may have `bytes_max` bytes together. Further ones are not stored.
     pub fn new(bytes_max: usize) -> Self {
-        let (gaps, elements, shapes, array) = Default::default();
         let rows = Collected { bytes_max, ..Collected::default() };
-        Builder { rows, gaps, elements, shapes, array }
+        Builder { rows, gaps: Vec::new(), elements: None, shapes: Vec::new(), array: None }
     }
 
     /// Adds a leaf without a document.

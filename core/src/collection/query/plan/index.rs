@@ -44,19 +44,19 @@ pub(super) fn drafts(
         return Vec::new();
     }
     let conditions = Conjunction::of(filter);
-    let draft = |mut walk: Walk, mut residual, shown| {
+    let draft = |mut walk: Walk, mut residual, explained| {
         if index.has_overflow {
             walk.add_overflow();
             residual = filter.clone();
         }
-        draft(index, walk, residual, shown, sort, statistics)
+        draft(index, walk, residual, explained, sort, statistics)
     };
     let mut drafts: Vec<Draft> = walks(index, &conditions, statistics)
         .into_iter()
         .filter_map(|walk| {
             let residual = conditions.without(&walk.exact);
-            let shown = vec![conditions.shown(&walk.used)];
-            draft(walk, residual, shown)
+            let explained = vec![conditions.shown(&walk.used)];
+            draft(walk, residual, explained)
         })
         .collect();
     // Each disjunction gives one more candidate, as long as the budget lasts.
@@ -64,9 +64,11 @@ pub(super) fn drafts(
         let needed = branches.len().saturating_mul(conditions.values());
         let Some(left) = work.checked_sub(needed) else { continue };
         *work = left;
-        if let Some((walk, exact, shown)) = union(index, &conditions, place, branches, statistics) {
-            let residual = if exact { Filter::all() } else { filter.clone() };
-            drafts.extend(draft(walk, residual, shown));
+        if let Some(DisjunctionBounds { walk, is_exact, explained }) =
+            union(index, &conditions, place, branches, statistics)
+        {
+            let residual = if is_exact { Filter::all() } else { filter.clone() };
+            drafts.extend(draft(walk, residual, explained));
         }
     }
     drafts
@@ -367,6 +369,15 @@ fn count(index: &IndexStat<'_>, ranges: &[ByteRange], statistics: &dyn Statistic
     u64::try_from(all).unwrap_or(u64::MAX)
 }
 
+/// The union of the index ranges of all branches of an `$or`.
+struct DisjunctionBounds {
+    walk: Walk,
+    /// Whether the ranges guarantee the whole filter.
+    is_exact: bool,
+    /// The conditions of the first branches, for `explain`.
+    explained: Vec<Object>,
+}
+
 /// The ranges of a disjunction, if every branch limits the index.
 fn union(
     index: &IndexStat<'_>,
@@ -374,7 +385,7 @@ fn union(
     place: usize,
     branches: &[Node],
     statistics: &dyn Statistics,
-) -> Option<(Walk, bool, Vec<Object>)> {
+) -> Option<DisjunctionBounds> {
     let mut all = Walk {
         ranges: Vec::new(),
         fields: index.fields.fields().len(),
@@ -403,5 +414,5 @@ fn union(
         }
     }
     all.ranges = interval::union(all.ranges);
-    Some((all, exact, shown))
+    Some(DisjunctionBounds { walk: all, is_exact: exact, explained: shown })
 }

@@ -104,26 +104,29 @@ struct Model {
 }
 
 /// Random estimates, unrelated to the real amounts in the indexes.
-struct Random<'a>(u64, &'a [ModelIndex]);
+struct Random<'a> {
+    seed: u64,
+    indexes: &'a [ModelIndex],
+}
 
 impl Statistics for Random<'_> {
     fn has_entries(&self, index: usize, from: &[u8], to: &[u8]) -> bool {
-        self.1[index].entries.iter().any(|(key, _)| (from..to).contains(&key.as_slice()))
+        self.indexes[index].entries.iter().any(|(key, _)| (from..to).contains(&key.as_slice()))
     }
 
     fn records(&self) -> u64 {
-        self.0 % 5000
+        self.seed % 5000
     }
 
     fn range_entries(&self, index: usize, from: &[u8], to: &[u8]) -> u64 {
-        let seed = from.iter().chain(to).fold(self.0 ^ index as u64, |seed, byte| {
+        let seed = from.iter().chain(to).fold(self.seed ^ index as u64, |seed, byte| {
             seed.wrapping_mul(0x5851_F42D_4C95_7F2D).wrapping_add(u64::from(*byte))
         });
         seed >> 52
     }
 
     fn key_range_entries(&self, _: Bound<&[u8]>, _: Bound<&[u8]>) -> u64 {
-        self.0 >> 7 & 0xFFF
+        self.seed >> 7 & 0xFFF
     }
 }
 
@@ -303,7 +306,7 @@ proptest! {
         for (filter, sort) in &case.questions {
             let (filter, sort) = (Filter::parse(filter).unwrap(), Sort::parse(sort).unwrap());
             let expected = model.expected(&filter);
-            let statistics = Random(case.seed, &model.indexes);
+            let statistics = Random { seed: case.seed, indexes: &model.indexes };
             let drafts = drafts(&filter, &sort, &stats, &statistics);
             prop_assert!(!drafts.is_empty());
             for draft in &drafts {
@@ -335,8 +338,12 @@ fn lists_too_long_for_points_are_read_as_one_range() {
         const { assert!(150 * 150 > PLAN_RANGES_MAX) };
         let sort = Sort::default();
         let expected = model.expected(&filter);
-        let drafts =
-            drafts(&filter, &sort, &[model.indexes[0].stat("i", 0)], &Random(1, &model.indexes));
+        let drafts = drafts(
+            &filter,
+            &sort,
+            &[model.indexes[0].stat("i", 0)],
+            &Random { seed: 1, indexes: &model.indexes },
+        );
         assert!(drafts.iter().any(|draft| matches!(draft.access, Access::Index { .. })));
         drafts.iter().for_each(|draft| model.check(draft, &sort, &expected));
     }

@@ -9,18 +9,18 @@ use crate::error::Result;
 impl Sort {
     /// The values that a sort key needs, except for the sequence number.
     pub fn targets(&self) -> Vec<Target> {
-        self.0.iter().map(|key| key.target.clone()).filter(|it| *it != Target::Seq).collect()
+        self.fields.iter().map(|key| key.target.clone()).filter(|it| *it != Target::Seq).collect()
     }
 
     /// Whether the first field is descending.
     pub fn begins_descending(&self) -> bool {
-        self.0.first().is_some_and(|key| key.descending)
+        self.fields.first().is_some_and(|key| key.descending)
     }
 
     /// Whether all sort keys of a stripe are after `last`. `range` returns the range of a column without reading
     /// it, if that is known. Its second argument asks for one without nulls.
     pub fn excludes(&self, last: &[u8], range: impl Fn(&Target, bool) -> Option<Numbers>) -> bool {
-        let first = self.0.first().filter(|key| self.time_of(key).is_none());
+        let first = self.fields.first().filter(|key| self.time_of(key).is_none());
         first.and_then(|key| range(&key.target, !key.descending)).is_some_and(|numbers| {
             let mut best = Vec::new();
             let is_descending = self.begins_descending();
@@ -39,7 +39,7 @@ impl Sort {
         count: usize,
         (after, before): (Option<&[u8]>, Option<&[u8]>),
     ) -> Result<()> {
-        let first = self.0.first().filter(|key| self.time_of(key).is_none());
+        let first = self.fields.first().filter(|key| self.time_of(key).is_none());
         let Some(first) = first.filter(|key| key.target != Target::Seq) else {
             return Ok(());
         };

@@ -36,8 +36,16 @@ pub(super) fn gaps(text: &str) -> Vec<Range<usize>> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Punctuation {
     /// The expected text before, between and after the words.
-    typed: Vec<(String, bool)>,
+    typed: Vec<Gap>,
     address: Option<Address>,
+}
+
+/// The characters before, between or after the words of a phrase.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Gap {
+    symbols: String,
+    /// Whether there are spaces or quotes next to the symbols.
+    is_spaced: bool,
 }
 
 /// The kinds of phrases that must not be a part of a longer one of their kind.
@@ -56,9 +64,9 @@ impl Punctuation {
             let all = plain_symbols(&phrase[range]);
             let symbols = without_spaces(&all);
             let is_spaced = symbols.len() < all.len();
-            (symbols, is_spaced)
+            Gap { symbols, is_spaced }
         };
-        let typed: Vec<_> = gaps(phrase).into_iter().map(gap).collect();
+        let typed: Vec<Gap> = gaps(phrase).into_iter().map(gap).collect();
         let address = match phrase {
             _ if phrase.contains(char::is_whitespace) => None,
             _ if phrase.parse::<Ipv6Addr>().is_ok() => Some(Address::Ipv6),
@@ -66,7 +74,7 @@ impl Punctuation {
             _ if phrase.chars().all(|it| it == '.' || it.is_ascii_digit()) => Some(Address::Dotted),
             _ => None,
         };
-        let has_symbols = typed.iter().any(|(symbols, _)| !symbols.is_empty());
+        let has_symbols = typed.iter().any(|gap| !gap.symbols.is_empty());
         has_symbols.then_some(Punctuation { typed, address })
     }
 
@@ -81,7 +89,7 @@ impl Punctuation {
     ) -> bool {
         let last = self.typed.len() - 1;
         let Some(gaps) = gaps.get(first..=first + last) else { return false };
-        let has_symbols = |(at, (symbols, is_spaced)): (usize, &(String, bool))| {
+        let has_symbols = |(at, Gap { symbols, is_spaced }): (usize, &Gap)| {
             let found = plain_symbols(&text[gaps[at].clone()]);
             match at {
                 _ if symbols.is_empty() => true,
@@ -93,8 +101,8 @@ impl Punctuation {
         };
         let (before, after) = (&text[..gaps[0].end], &text[gaps[last].start..]);
         self.typed.iter().enumerate().all(has_symbols)
-            && (is_open[0] || !self.continues(before.chars().rev(), &self.typed[0].0, "._+-"))
-            && (is_open[1] || !self.continues(after.chars(), &self.typed[last].0, ".-"))
+            && (is_open[0] || !self.continues(before.chars().rev(), &self.typed[0].symbols, "._+-"))
+            && (is_open[1] || !self.continues(after.chars(), &self.typed[last].symbols, ".-"))
     }
 
     /// Whether the address continues in the characters next to its outermost word. `end_symbols` are the symbols of

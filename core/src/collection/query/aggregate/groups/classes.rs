@@ -81,7 +81,8 @@ impl Classes {
         let mut found = vec![(0_u32, 0_u32); self.end];
         for (at, number) in (0..).zip(&self.numbers) {
             let (count, example) = &mut found[*number as usize];
-            (*count, *example) = (*count + 1, at);
+            *count += 1;
+            *example = at;
         }
         let found = found.into_iter().enumerate().filter(|(_, (count, _))| *count > 0);
         found.map(|(number, (count, at))| Class { number, count, example: at as usize }).collect()

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use super::table::Table;
 use crate::collection::query::aggregate::period::Start;
-use crate::collection::query::aggregate::sort::Column;
+use crate::collection::query::aggregate::sort::{Column, GroupSortField};
 use crate::collection::query::aggregate::{Aggregation, extreme};
 use crate::collection::query::order;
 use crate::document::Value;
@@ -108,7 +108,7 @@ impl<'a> Ranking<'a> {
         let mut by = Vec::<Value>::new();
         let mut start = None::<Start>;
         self.position.clear();
-        for (column, descending) in &self.aggregation.order.0 {
+        for GroupSortField { column, descending } in &self.aggregation.order.fields {
             // Most groups are dropped before their key and their other results are needed.
             if by.is_empty() && matches!(column, Column::By(_) | Column::Time) {
                 (by, start) = self.aggregation.decode_key(key)?;
