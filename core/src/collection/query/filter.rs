@@ -196,7 +196,7 @@ impl Filter {
         self.0.conditions_any(&|node| matches!(node, Node::Words(..)))
     }
 
-    /// Whether the filter needs more than key and document, such as the sequence number or the actor.
+    /// Whether the filter needs metadata from the log other than the key, such as the sequence number or the actor.
     pub fn needs_place(&self) -> bool {
         self.targets_any(|target| !matches!(target, Target::Key | Target::Field(_)))
     }

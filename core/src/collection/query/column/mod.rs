@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   records ── ColumnBuilder ──▶ bytes ── parse ──▶ Column ─┐
-//!                                                           ├─ Stripe ──▶ Filter::select_rows     the rows that match
+//!                                                           ├─ Stripe ──▶ Filter::narrow          the rows that match
 //!                              the columns of other fields ─┘             GroupWriter::add_rows   their groups
 //!                                                                         Sort::prune_rows        the first of them
 //! ```
