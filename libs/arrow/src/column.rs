@@ -194,7 +194,7 @@ impl Values {
     }
 }
 
-/// Appends the fields of the next object as row `row` of their columns. `entered` gets the name of each field before
+/// Appends the fields of the next object as row `row` of their columns. `on_field` gets the name of each field before
 /// its value is read.
 pub(crate) fn append_fields<'b>(
     columns: &mut Named<Column>,

@@ -184,7 +184,8 @@ fn choice(word: &str) -> Option<Kind> {
     })
 }
 
-/// The type that a JSON Schema declares (docs/guides/schema.md), or `Null` if it allows several or depends on the value.
+/// The type that a JSON Schema declares (docs/guides/schema.md), or `Null` if it allows several or depends on the
+/// value.
 fn declared(schema: &Value, depth: usize) -> Kind {
     if depth > DEPTH_MAX {
         return Kind::Null;

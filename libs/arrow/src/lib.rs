@@ -2,7 +2,7 @@
 //! Polars, pyarrow, DuckDB. The values go from the encoded documents into columns, without an object per value.
 //!
 //! ```text
-//!   records ──Rows::read──▶ encoded documents ──Rows::build──▶ RecordBatch ──export──▶ C stream interface
+//!   records ─────read─────▶ encoded documents ─────build─────▶ RecordBatch ──export──▶ C stream interface
 //!                                  └──Columns::include──▶ types of the columns ─▲
 //! ```
 //!
@@ -43,8 +43,8 @@ pub use converter::Converter;
 pub use export::export;
 use rows::{Rows, schema};
 
-/// Batches with the same columns: `$key`, `$seq`, `$time`, `$revision`, `$actor`, `$transaction`, and the fields of the
-/// documents. It ends after the first error.
+/// Batches with the same columns: `$key`, `$seq`, `$time`, `$revision`, `$actor`, `$transaction`, and the fields of
+/// the documents. It ends after the first error.
 pub struct Batches {
     schema: SchemaRef,
     batches: Box<dyn Iterator<Item = Result<RecordBatch>> + Send>,
@@ -65,8 +65,8 @@ impl Iterator for Batches {
     }
 }
 
-/// Reads all records and converts them. The types of the columns suit all values. Returns `invalid_argument` if a field
-/// has values of different types, except within arrays and objects: these become JSON text then.
+/// Reads all records and converts them. The types of the columns suit all values. Returns `invalid_argument` if a
+/// field has values of different types, except within arrays and objects: these become JSON text then.
 pub fn table(
     mut records: impl Iterator<Item = Result<Record>>,
     mut columns: Columns,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 pub(crate) struct Named<T> {
     entries: Vec<(Arc<str>, T)>,
     places: HashMap<Arc<str>, usize>,
-    /// The place after the last one that was looked up.
+    /// The index after the last one that was looked up. The next lookup tries it first.
     next: usize,
 }
 
@@ -19,7 +19,7 @@ impl<T> Default for Named<T> {
 }
 
 impl<T> Named<T> {
-    /// The place of a name.
+    /// Returns the index of a name.
     pub fn place(&mut self, name: &str) -> Option<usize> {
         let next = if self.next < self.entries.len() { self.next } else { 0 };
         let is_next = self.entries.get(next).is_some_and(|(known, _)| **known == *name);
@@ -28,7 +28,7 @@ impl<T> Named<T> {
         Some(place)
     }
 
-    /// Adds a new name. Returns its place.
+    /// Adds a new name. Returns its index.
     pub fn add(&mut self, name: &str, value: T) -> usize {
         let name = Arc::<str>::from(name);
         let place = self.entries.len();
@@ -37,7 +37,7 @@ impl<T> Named<T> {
         place
     }
 
-    /// The value at a place that [`Named::place`] or [`Named::add`] has returned.
+    /// The value at an index that [`FieldMap::index_of`] or [`FieldMap::add`] has returned.
     pub fn at(&mut self, place: usize) -> &mut T {
         &mut self.entries[place].1
     }
@@ -54,7 +54,7 @@ impl<T> Named<T> {
         self.entries.iter_mut().map(|(_, value)| value)
     }
 
-    /// Converts the values, and keeps names and places.
+    /// Converts the values, and keeps their names and order.
     pub fn map<U>(&self, convert: impl Fn(&T) -> U) -> Named<U> {
         let entries = self.entries.iter().map(|(name, value)| (name.clone(), convert(value)));
         Named { entries: entries.collect(), places: self.places.clone(), next: 0 }

@@ -17,7 +17,7 @@ const ROWS_MAX: usize = 1 << 16;
 /// Size of the documents in bytes at which a batch ends. Offsets within a column have 31 bits.
 const BYTES_MAX: usize = 64 << 20;
 
-/// Records without the memory that they share with others.
+/// Copies of the records of one batch. They keep no shared buffer of the engine alive.
 #[derive(Default)]
 pub(crate) struct Rows {
     keys: StringBuilder,
@@ -32,7 +32,7 @@ pub(crate) struct Rows {
 }
 
 impl Rows {
-    /// Reads the records of the next batch. `each` sees every record. Returns `None` after the last one.
+    /// Reads the records of the next batch, and calls `on_record` for each. Returns `None` after the last one.
     pub fn read(
         records: &mut impl Iterator<Item = Result<Record>>,
         mut each: impl FnMut(&Record) -> Result<()>,

@@ -1,5 +1,5 @@
-//! The inclusion path of a leaf with the ranges and hashes that a drawing needs (RFC 9162, section 2.1.3). It is a claim
-//! of the database. Only a receipt that is checked with the auditor's key proves a record.
+//! The inclusion path of a leaf with the ranges and hashes that a drawing needs (RFC 9162, section 2.1.3). It is a
+//! claim of the database. Only a receipt that is checked with the auditor's key proves a record.
 
 use blockdb::hosting::text::hex;
 use blockdb::hosting::{Database, Hosted};
@@ -43,8 +43,8 @@ pub struct Step {
 
 /// Returns the path of the leaf `seq` of the collection `name`. Closes no block.
 ///
-/// Errors: `not_found` if the leaf is not in a closed block, `integrity_violation` if the path does not lead to the signed
-/// root.
+/// Errors: `not_found` if the leaf is not in a closed block, `integrity_violation` if the path does not lead to the
+/// signed root.
 pub fn of(database: &Database, name: &str, seq: u64) -> Result<Inclusion> {
     // The note comes first, so that the tiles contain its tree.
     let signed = database.prover().last_checkpoint(name)?.map(|note| note.signed);

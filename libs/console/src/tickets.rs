@@ -1,5 +1,6 @@
-//! Access to the console of a folder. Every user of a machine can connect to a loopback port, so requests need a token.
-//! Browsers keep addresses in their history, so an address contains only a *ticket*, which is exchanged for the token once.
+//! Access to the console of a folder. Every user of a machine can connect to a loopback port, so requests need a
+//! token. Browsers keep addresses in their history, so an address contains only a *ticket*, which is exchanged for the
+//! token once.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -28,7 +29,7 @@ impl Tickets {
         self.ticket.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Returns the token if `given` is the valid ticket, and replaces this ticket by a new one.
+    /// Returns the token if `candidate` is the valid ticket, and replaces this ticket by a new one.
     pub fn exchange(&self, given: &str) -> Option<&str> {
         let mut ticket = self.ticket.lock().unwrap_or_else(PoisonError::into_inner);
         is_same(given, &ticket).then(|| {
@@ -37,7 +38,7 @@ impl Tickets {
         })
     }
 
-    /// Whether `given` is the token.
+    /// Whether `candidate` is the token.
     pub fn accepts(&self, given: &str) -> bool {
         is_same(given, &self.token)
     }

@@ -1,13 +1,13 @@
-//! Stores the lines of a logger, for the handler of Python's `logging` and the transport of pino. The packages convert a line
-//! to a document. Everything after that is here.
+//! Stores the lines of a logger, for the handler of Python's `logging` and the transport of pino. The packages convert
+//! a line to a document. Everything after that is here.
 //!
 //! ```text
-//!   logger ── add ──▶ Outbox (bounded, in memory) ── own thread ──▶ Store ──▶ collection
+//!   logger ── add ──▶ Outbox (bounded, in memory) ── own thread ──▶ LineWriter ──▶ collection
 //!          ◀─ wait ──┘   dropped lines are counted                   refused lines are kept as text
 //! ```
 //!
-//! A line gets its key when it is added, so a repeated write stores it once. Failures are printed on the standard error,
-//! because a logger cannot log them.
+//! A line gets its key when it is added, so a repeated write stores it once. Failures are printed on the standard
+//! error, because a logger cannot log them.
 
 mod notices;
 mod outbox;
@@ -20,7 +20,8 @@ use blockdb::{Db, Result};
 pub use notices::Logger;
 pub use outbox::{Outbox, Patience, Wait};
 
-/// The longest wait without progress, in milliseconds. At the end of a process, pino waits ten seconds for a transport.
+/// The longest wait without progress, in milliseconds. At the end of a process, pino waits ten seconds for a
+/// transport.
 pub const TIMEOUT_MS: u64 = 5000;
 
 /// Returns the database for the lines. It is called again after a failure.
@@ -50,6 +51,6 @@ pub struct Target {
     pub place: Place,
     /// Opens the database.
     pub open: Open,
-    /// The size of the buffer. Further lines wait for room, or are dropped while the database is away.
+    /// The size of the buffer. Further lines wait for free space, or are dropped while the database is unavailable.
     pub bytes_max: u64,
 }

@@ -1,7 +1,7 @@
 //! The bounded buffer of one process, and the thread that writes it to the database.
 //!
-//! The mutex and the condition variables are those of the standard library. parking_lot keeps waiting threads in a table of
-//! the process, which is invalid after a fork, and the writing thread waits most of the time.
+//! The mutex and the condition variables are those of the standard library. parking_lot keeps waiting threads in a
+//! table of the process, which is invalid after a fork, and the writing thread waits most of the time.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -59,12 +59,12 @@ enum Item {
 struct State {
     /// The items that the writing thread has not taken yet, oldest first.
     queue: VecDeque<Item>,
-    /// The number of all items so far, and of those that are finished.
+    /// The number of items that were ever added.
     added: u64,
-    /// Only the writing thread advances it, after each batch. A `Wait` ends when it reaches its
-    /// `mark`.
+    /// The number of items that are finished. Only the writing thread advances it, after each batch. A `FlushWait`
+    /// ends when it reaches its `items_target`.
     finished: u64,
-    /// Size and number of the lines that are not stored. The number includes dropped ones that are not yet reported.
+    /// The size of the lines that are not stored yet.
     bytes: u64,
     /// The number of lines that would be reported as not stored if the process ended now.
     lines: u64,
@@ -76,7 +76,7 @@ struct State {
     /// Whether the current batch has failed, and is being retried. A full buffer then drops new
     /// lines.
     is_failing: bool,
-    /// Whether a caller has waited in vain, and nothing was stored since then.
+    /// Whether a caller's wait has timed out, and nothing was stored since then.
     is_stalled: bool,
     /// Set when the `Outbox` is dropped. The writing thread exits as soon as the queue is empty.
     is_dropped: bool,
@@ -85,7 +85,8 @@ struct State {
 /// How long a caller waits for its lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Patience {
-    /// For a call of the logger: while the database makes progress. After a wait in vain, such calls do not wait until it does.
+    /// For a call of the logger: while the database makes progress. After a timeout, such calls do not wait until the
+    /// database makes progress again.
     Call,
     /// For the end of the process: while the database makes progress. The number of lost lines is printed.
     End,
@@ -115,8 +116,9 @@ impl Outbox {
         Ok(Outbox(shared))
     }
 
-    /// Adds a line, and never blocks. If the buffer is full and the database is away, the line is dropped and counted. If it is
-    /// full and the database works, the result is false: wait with [`Patience::Call`], and add the line again.
+    /// Adds a line, and never blocks. If the buffer is full and the database is unavailable, the line is dropped and
+    /// counted. If it is full and the database works, the result is false: wait with [`FlushTimeout::LogCall`], and
+    /// add the line again.
     pub fn add(&self, line: &Document) -> Result<bool> {
         let Shared { target, host, keys, .. } = &*self.0;
         let key = || keys.next(host.clock.wall_us(), &*host.random).to_string();
@@ -230,7 +232,7 @@ impl Shared {
         self.added.notify_one();
     }
 
-    /// The work of the writing thread.
+    /// The main loop of the writing thread.
     fn work(&self) {
         let mut store = Store::new(self.target.clone());
         while let Some((items, bytes)) = self.take() {
@@ -262,6 +264,7 @@ impl Shared {
                 }
             }
 
+            // Publish the progress, and wake the callers.
             let mut state = self.lock();
             state.finished += count as u64;
             state.bytes -= bytes;
@@ -292,7 +295,8 @@ impl Shared {
         (!items.is_empty()).then_some((items, bytes))
     }
 
-    /// Repeats the write until it succeeds. Each new kind of failure is printed once. Returns the number of lost lines.
+    /// Repeats the write until it succeeds. Each new kind of failure is printed once. Returns the number of lost
+    /// lines.
     fn write(&self, store: &mut Store, batch: &[Line]) -> u64 {
         let name = &self.target.collection;
         let mut failure = None::<Code>;

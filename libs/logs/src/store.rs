@@ -38,8 +38,8 @@ impl Store {
         }
     }
 
-    /// Stores the lines. A line that the collection refuses is stored as text in a notice. Returns the number of lines whose
-    /// notice was refused too. `is_repeat` means that an earlier attempt may have stored some of them.
+    /// Stores the lines. A line that the collection refuses is stored as text in a notice. Returns the number of lines
+    /// whose notice was refused too. `is_retry` means that an earlier attempt may have stored some of them.
     pub fn write(&mut self, db: &Db, lines: &[Line], is_repeat: bool) -> Result<u64> {
         let target = &self.target;
         let name = &self.target.collection;
@@ -120,7 +120,8 @@ fn insert_many(collection: &Collection, lines: &[Line]) -> Result<BulkResult> {
 /// Leaves out the lines that were rejected because their own key exists.
 fn without_stored(collection: &Collection, mut errors: Vec<BulkError>) -> Result<Vec<BulkError>> {
     let is_duplicate = |error: &BulkError| error.code == Code::DuplicateKey;
-    // A token without the permission `read` gets no reason. Then only a collection without a unique index leaves no doubt.
+    // A token without the permission `read` gets no reason. Then only a collection without a unique index leaves no
+    // doubt.
     let has_only_keys = errors.iter().any(|error| is_duplicate(error) && error.reason.is_none())
         && collection.indexes()?.iter().all(|index| !index.unique);
     let is_of_key = |reason| {

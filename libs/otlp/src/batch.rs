@@ -1,8 +1,8 @@
 //! Converts a request to keys and documents.
 //!
-//! A key has three parts: the newest time in the request, a hash of the request, and the position of the record in it. So
-//! keys grow with time, a repeated request has the same keys, and equal records in one request have different ones. A key stays after
-//! an erasure, so its hash has a secret: otherwise it would confirm a guess of the record.
+//! A key has three parts: the newest time in the request, a hash of the request, and the position of the record in it.
+//! So keys grow with time, a repeated request has the same keys, and equal records in one request have different ones.
+//! A key stays after an erasure, so its hash has a secret: otherwise it would confirm a guess of the record.
 
 use blockdb::hosting::limits::DOCUMENT_BYTES_MAX;
 use blockdb::hosting::supervision::LargeMemory;
@@ -34,7 +34,7 @@ pub struct Batch {
     pub(crate) rejected: u64,
     /// Why the first of them was rejected.
     pub(crate) rejection: Option<String>,
-    /// A fault of the sender that has cost no record.
+    /// A mistake of the sender for which no record was rejected.
     pub(crate) warning: Option<String>,
     /// Whether an equal request counts as a new one.
     keeps_repeats: bool,
@@ -61,8 +61,8 @@ struct Inherited<'a> {
 }
 
 impl Batch {
-    /// Reads the uncompressed body of an export request. Errors: `invalid_argument` if it is malformed, and `too_large` if it
-    /// exceeds one of the [limits](crate::limits).
+    /// Reads the uncompressed body of an export request. Errors: `invalid_argument` if it is malformed, and
+    /// `too_large` if it exceeds one of the [limits](crate::limits).
     pub fn read(signal: Signal, encoding: Encoding, body: &[u8]) -> Result<Batch> {
         let mut batch = Batch::default();
         let converted;
@@ -112,8 +112,8 @@ impl Batch {
         self
     }
 
-    /// Gives the records the time of their arrival, if none of them has a time. Such a request can equal an earlier one with
-    /// other events, so it never counts as a repeat.
+    /// Gives the records the time of their arrival, if none of them has a time. Such a request can equal an earlier
+    /// one with other events, so it never counts as a repeat.
     pub(crate) fn complete(&mut self, host: &Host) -> Result<()> {
         if self.newest_ns == 0 {
             let now_us = host.clock.wall_us();
@@ -185,7 +185,8 @@ impl Batch {
 }
 
 impl<'a> Inherited<'a> {
-    /// Reads the `Resource` of a `ResourceLogs`, or the `InstrumentationScope` of a `ScopeLogs`, or the same for spans.
+    /// Reads the `Resource` of a `ResourceLogs`, or the `InstrumentationScope` of a `ScopeLogs`, or the same for
+    /// spans.
     fn of(parent: &'a [u8], origin: Origin) -> Result<Self> {
         let mut inherited = Inherited::default();
         let mut values = Values::default();

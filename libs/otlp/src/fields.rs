@@ -1,4 +1,5 @@
-//! Puts the own fields of a record and all its attributes into one object, so that queries find an attribute by its name.
+//! Puts the standard fields of a record and all its attributes into one object, so that queries find an attribute by
+//! its name.
 //!
 //! If several have the same name, the first [`Origin`] keeps it. The others get their origin as a prefix, as in
 //! `resource.service.name`. If this name is taken too, the attribute is listed in [`DUPLICATES`]. No value is dropped.
@@ -75,8 +76,8 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// Returns the document. No attribute gets one of the `reserved` names, even if the record lacks this field. Otherwise an
-    /// attribute `trace_id` could put a record into a trace.
+    /// Returns the document. No attribute gets one of the `reserved` names, even if the record lacks this field.
+    /// Otherwise an attribute `trace_id` could put a record into a trace.
     pub fn into_document(self, reserved: &[&str]) -> Result<Document> {
         held::document(self.settle(reserved).into_iter().map(|entry| (entry.name, entry.value)))
     }

@@ -61,8 +61,8 @@ impl Compression {
     }
 }
 
-/// Decompresses a body, and fails with `too_large` as soon as the result exceeds `bytes_max`. `take` is called with the size of
-/// each piece, and can refuse it.
+/// Decompresses a body, and fails with `too_large` as soon as the result exceeds `bytes_max`. `reserve` is called with
+/// the size of each piece, and can refuse it.
 pub fn decompress(
     compression: Compression,
     compressed: &[u8],

@@ -1,5 +1,5 @@
-//! The value of a field until its document is encoded. Most values are texts of the request, or are shared by all records of a
-//! resource. They are copied only once, into the document.
+//! The value of a field until its document is encoded. Most values are texts of the request, or are shared by all
+//! records of a resource. They are copied only once, into the document.
 
 use std::borrow::Cow;
 

@@ -1,27 +1,28 @@
-//! Turns the logs and spans of OpenTelemetry into records. The protocol is [OTLP](https://opentelemetry.io/docs/specs/otlp).
+//! Turns the logs and spans of OpenTelemetry into records. The protocol is
+//! [OTLP](https://opentelemetry.io/docs/specs/otlp).
 //!
 //! ```text
 //!   body ─▶ framing ─┬─ JSON ─▶ json ─┐
 //!           (gRPC,   │                ▼
-//!            zstd)   └─────────▶ Protobuf ─▶ Batch ─▶ store ─▶ Stored ─▶ response
+//!            zstd)   └─────────▶ Protobuf ─▶ OtlpBatch ─▶ store ─▶ IngestOutcome ─▶ response
 //!                                         (keys and documents)
 //! ```
 //!
-//! A request is converted as a whole before any record is written, so a malformed one stores nothing. Its keys depend only
-//! on its content and a secret of the database, so a repeated one stores nothing new, if it has times.
-//! [`trace`] reads the records of one trace back.
+//! A request is converted as a whole before any record is written, so a malformed one stores nothing. Its keys depend
+//! only on its content and a secret of the database, so a repeated one stores nothing new, if it has times. [`trace`]
+//! reads the records of one trace back.
 //!
-//! Protobuf is read field by field (`wire.rs`). A generated decoder would build all messages before their number can be
-//! checked, and would refuse the whole request for one deep value or one invalid character.
+//! Protobuf is read field by field (`wire.rs`). A generated decoder would build all messages before their number can
+//! be checked, and would refuse the whole request for one deep value or one invalid character.
 //!
 //! ```
-//! use blockdb_otlp::{Batch, Encoding, Signal};
+//! use blockdb_otlp::{Encoding, OtlpBatch, Signal};
 //!
 //! # let dir = tempfile::tempdir().unwrap();
 //! # let db = blockdb::Db::open(dir.path())?;
 //! let body = br#"{"resourceLogs": [{"scopeLogs": [{"logRecords": [{"timeUnixNano": "1"}]}]}]}"#;
 //! for _ in 0..2 {
-//!     let batch = Batch::read(Signal::Logs, Encoding::Json, body)?;
+//!     let batch = OtlpBatch::read(Signal::Logs, Encoding::Json, body)?;
 //!     blockdb_otlp::prepare(&db, db.database(), "logs")?;
 //!     blockdb_otlp::store(&db.collection("logs"), db.database(), batch)?;
 //! }

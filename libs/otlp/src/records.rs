@@ -1,5 +1,6 @@
 //! The documents of log records and spans. The numbers of fields are those of `logs.proto` and `trace.proto` in
-//! <https://github.com/open-telemetry/opentelemetry-proto>. Fields with other numbers are ignored, as Protobuf demands.
+//! <https://github.com/open-telemetry/opentelemetry-proto>. Fields with other numbers are ignored, as Protobuf
+//! demands.
 
 use std::borrow::Cow;
 
@@ -233,7 +234,8 @@ fn add_status<'a>(fields: &mut Fields<'a>, message: &'a [u8]) -> Result<()> {
     Ok(())
 }
 
-/// Adds the time for queries. It has microseconds. All times of OTLP are before the year 2555, so documents accept them.
+/// Adds the time for queries. It has microseconds. All times of OTLP are before the year 2555, so documents accept
+/// them.
 fn add_time(fields: &mut Fields<'_>, time_ns: u64) {
     if time_ns > 0 {
         fields.own("time", Timestamp::from_micros((time_ns / 1000) as i64));

@@ -1,7 +1,8 @@
 //! The response messages of OTLP, and the names in its enumerations. The source is the `.proto` files of
 //! <https://github.com/open-telemetry/opentelemetry-proto>. Requests need no types, because `wire.rs` reads them.
 //!
-//! The crate `opentelemetry-proto` has these types too, but it depends on the SDK of OpenTelemetry. Only the tests use it.
+//! The crate `opentelemetry-proto` has these types too, but it depends on the SDK of OpenTelemetry. Only the tests use
+//! it.
 
 use prost::Message;
 

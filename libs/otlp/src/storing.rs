@@ -32,7 +32,8 @@ pub struct Stored {
     pub causes: Vec<String>,
 }
 
-/// Creates the collection `name` and its index of trace ids, with the rights of `db`. `engine` is the database of `db`.
+/// Creates the collection `name` and its index of trace ids, with the rights of `db`. `engine` is the database of
+/// `db`.
 ///
 /// An existing collection gets the index too, unless it has lost an index. So one that was dropped stays dropped.
 pub fn prepare(db: &Db, engine: &Database, name: &str) -> Result<()> {
@@ -60,14 +61,15 @@ pub fn prepare(db: &Db, engine: &Database, name: &str) -> Result<()> {
     db.collection(name).create_index(TRACE_INDEX, &[TRACE_ID], options).map(drop)
 }
 
-/// Stores the records of `batch` that `collection` does not have yet. After an error some of them can be stored, and the
-/// same request completes them. `engine` is the database of the collection, without checks of rights.
+/// Stores the records of `batch` that `collection` does not have yet. After an error some of them can be stored, and
+/// the same request completes them. `engine` is the database of the collection, without checks of rights.
 pub fn store(collection: &Collection, engine: &Database, mut batch: Batch) -> Result<Stored> {
     let name = collection.name();
     let mut reason = batch.rejection.take();
     let mut stored = Stored { rejected: batch.rejected, ..Stored::default() };
     stored.causes.extend(reason.as_ref().map(|_| Code::TooLarge.as_str().to_owned()));
     if !batch.is_empty() {
+        // Insert all records, and find those that the collection has refused.
         batch.complete(Hosted(engine).host())?;
         let keys = keys_of(engine, name, &batch)?;
         let items = batch.documents.iter().map(|(at, document)| (keys.at(*at), document.clone()));
@@ -87,6 +89,7 @@ pub fn store(collection: &Collection, engine: &Database, mut batch: Batch) -> Re
             error.map_or(unlisted, |error| error.detail.as_str())
         };
         if let Some(first) = missing.first() {
+            // Keep each refused record as text.
             let notice = |index: &u64| {
                 let (at, document) = &batch.documents[*index as usize];
                 Ok((format!("{}-refused", keys.at(*at)), notice(document, reason_of(*index))?))
@@ -137,8 +140,8 @@ fn keys_of(engine: &Database, name: &str, batch: &Batch) -> Result<Keys> {
         .keys(&engine.keys().secret()?.unwrap_or_else(|| OF_PROCESS.get_or_init(draw).to_vec())))
 }
 
-/// The indexes of the documents of `batch` whose keys the collection does not have. The errors of an insert do not show this:
-/// `duplicate_key` can mean a repeated record, an erased one, or a value of a unique index.
+/// The indexes of the documents of `batch` whose keys the collection does not have. The errors of an insert do not
+/// show this: `duplicate_key` can mean a repeated record, an erased one, or a value of a unique index.
 fn missing(engine: &Database, name: &str, batch: &Batch, keys: &Keys) -> Result<Vec<u64>> {
     let view = Hosted(engine).collection(name)?;
     let mut missing = Vec::new();

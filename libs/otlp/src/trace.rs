@@ -51,8 +51,8 @@ pub fn has_traces(info: &CollectionInfo) -> bool {
     is_indexed(info) || [Signal::Logs, Signal::Traces].iter().any(|it| it.collection() == info.name)
 }
 
-/// Returns the records of the trace `id` in `collections`. Each span is followed by its spans and log records, in the order of
-/// their times.
+/// Returns the records of the trace `id` in `collections`. Each span is followed by its spans and log records, in the
+/// order of their times.
 pub fn read(collections: &[Collection], id: &str) -> Result<Vec<Node>> {
     let mut nodes = Vec::new();
     for collection in collections {
@@ -82,7 +82,8 @@ impl Node {
     }
 }
 
-/// Sets the depth of each node, and returns its place in the output. There is no recursion, because senders choose the depth.
+/// Sets the depth of each node, and returns its position in the output. There is no recursion, because senders choose
+/// the depth.
 fn arrange(nodes: &mut [Node]) -> Result<Vec<usize>> {
     let mut spans = HashMap::new();
     for (at, node) in nodes.iter().enumerate().filter(|(_, node)| node.is_span) {

@@ -1,4 +1,5 @@
-//! Converts the values of attributes and bodies (`AnyValue` in `common.proto`). Each has a form that a document can contain.
+//! Converts the values of attributes and bodies (`AnyValue` in `common.proto`). Each has a form that a document can
+//! contain.
 
 use std::borrow::Cow;
 

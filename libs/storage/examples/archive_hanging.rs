@@ -1,5 +1,6 @@
-//! Measures what a bucket that hangs costs the writers that do not need it. Rounds with and without such a bucket take turns. While
-//! it hangs, one more thread repeats the insert of an archived key, in the collection of the other writers.
+//! Measures what a bucket that hangs costs the writers that do not need it. Rounds with and without such a bucket take
+//! turns. While it hangs, one more thread repeats the insert of an archived key, in the collection of the other
+//! writers.
 //!
 //! ```console
 //! $ cargo run --release -p blockdb-storage --example archive_hanging -- [THREADS] [SECONDS]
@@ -24,7 +25,7 @@ fn document() -> blockdb::Document {
     doc! { "value": Value::Binary(value) }
 }
 
-/// Inserts new records for `length`, and returns their number per second.
+/// Inserts new records for `duration`, and returns their number per second.
 fn rate(db: &Db, threads: u64, length: Duration) -> blockdb::Result<f64> {
     let (events, begun, document) = (db.collection("events"), Instant::now(), document());
     let before = events.count()?;

@@ -1,5 +1,5 @@
-//! Measures what an archive costs durable writes. Two databases take turns: one moves each closed segment to PLACE at once, and
-//! the other has no archive. Each round continues the last one, so the first database is never without work.
+//! Measures what an archive costs durable writes. Two databases take turns: one moves each closed segment to PLACE at
+//! once, and the other has no archive. Each round continues the last one, so the first database is never without work.
 //!
 //! ```console
 //! $ cargo run --release -p blockdb-storage --example archive_writes -- PLACE [THREADS] [SECONDS]
@@ -16,7 +16,7 @@ const ROUNDS: u64 = 9;
 /// Half of each document cannot be compressed.
 const DOCUMENT_BYTES: usize = 500;
 
-/// Inserts records for `length`, and returns their number per second and the archived bytes.
+/// Inserts records for `duration`, and returns their number per second and the archived bytes.
 fn round(
     options: &Options,
     dir: &Path,

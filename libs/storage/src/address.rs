@@ -1,4 +1,4 @@
-//! Addresses of places, and names of objects.
+//! Parses the addresses of folders and buckets, and checks the names of objects.
 
 use std::path::PathBuf;
 
@@ -11,7 +11,7 @@ pub const TEMPORARY: &str = ".blockdb-put-";
 /// S3 allows 1024 bytes for the prefix and the name.
 const NAME_BYTES_MAX: usize = 900;
 
-/// Where a place is.
+/// The location of an object storage.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Address {
     Folder(PathBuf),
@@ -58,7 +58,7 @@ pub fn folder_of(address: &str) -> Option<PathBuf> {
     Some(PathBuf::from(&path[usize::from(has_drive)..]))
 }
 
-/// Refuses names that a folder or a bucket cannot have, or that lead out of the place.
+/// Refuses names that a folder or a bucket cannot have, or that lead out of the storage.
 pub fn check_name(name: &str) -> Result<()> {
     let is_bad = |c: char| c.is_control() || c == '\\';
     let is_part = |part: &str| !matches!(part, "" | "." | "..") && !part.starts_with(TEMPORARY);
@@ -84,7 +84,7 @@ pub fn check_stored_name(name: &str) -> Result<()> {
     }
 }
 
-/// Checks the name of a folder, and removes its trailing slash. It is empty for the whole place.
+/// Checks the name of a folder, and removes its trailing slash. It is empty for the whole storage.
 pub fn folder_name(prefix: &str) -> Result<&str> {
     match prefix.trim_end_matches('/') {
         "" => Ok(""),
@@ -97,8 +97,8 @@ pub fn as_prefix(folder: &str) -> String {
     if folder.is_empty() { String::new() } else { format!("{folder}/") }
 }
 
-/// Whether Windows refuses a name or changes it: devices, which exist in every folder and with every ending, names that end
-/// with a dot or a space, and names with special characters.
+/// Whether Windows refuses a name or changes it: devices, which exist in every folder and with every ending, names
+/// that end with a dot or a space, and names with special characters.
 fn is_refused_by_windows(part: &str) -> bool {
     let stem = part.split('.').next().unwrap_or_default().trim_end().to_ascii_lowercase();
     let port = stem.strip_prefix("com").or_else(|| stem.strip_prefix("lpt"));

@@ -12,9 +12,9 @@ use crate::backup::random_id;
 use crate::runtime::OwnRuntime;
 use crate::{Kind, Place, PlaceOptions};
 
-/// Wait for an answer. A reader of the database waits too.
+/// The timeout of a response. It is short, because a reader of the database waits too.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Repetitions of a failed request. The engine repeats its own work, and callers get a retryable error.
+/// Retries of a failed request. The engine repeats its own work, and callers get a retryable error.
 const RETRIES: usize = 2;
 
 /// The default options of a database, with which it can also use an archive.
@@ -36,7 +36,7 @@ pub fn with_archives(options: Options, defaults: &PlaceOptions) -> Options {
     options.archive_stores(Arc::new(Places(defaults.clone())))
 }
 
-/// Checks the settings of an archive, and that its place can be opened. This sends no request.
+/// Checks the settings of an archive, and that its storage can be opened. This sends no request.
 pub fn check_archive(settings: &ArchiveSettings) -> Result<()> {
     check_archive_with(settings, &PlaceOptions::default())
 }
@@ -50,7 +50,7 @@ pub fn check_archive_with(settings: &ArchiveSettings, defaults: &PlaceOptions) -
     }
 }
 
-/// Like [`check_archive`]. Then creates the folder of the place, and tests that it can do what an archive relies on.
+/// Like [`check_archive`]. Then creates the folder of the storage, and tests that it can do what an archive relies on.
 pub fn reach_archive(settings: &ArchiveSettings) -> Result<()> {
     settings.check()?;
     let store = Places(PlaceOptions::default()).open(&settings.place, settings)?;
@@ -91,7 +91,8 @@ impl Stores for Places {
 }
 
 impl ArchivePlace {
-    /// Runs a request. If a folder is missing, its disk is probably not mounted, so its objects must not count as deleted.
+    /// Runs a request. If a folder is missing, its disk is probably not mounted, so its objects must not count as
+    /// deleted.
     fn wait<T: Send, F: Future<Output = Result<T>>>(
         &self,
         begin: impl FnOnce() -> F + Send,

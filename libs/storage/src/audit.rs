@@ -21,8 +21,8 @@ pub struct PublishedOptions {
     pub evidence: Option<PathBuf>,
 }
 
-/// Checks that the logs of `db` contain the checkpoints that were published at `address`. It blocks until the comparison has
-/// ended. The errors are those of [`Published::list`] and [`Published::check`].
+/// Checks that the logs of `db` contain the checkpoints that were published at `address`. It blocks until the
+/// comparison has ended. The errors are those of [`Published::list`] and [`Published::check`].
 pub fn verify_published(
     db: &Db,
     address: &str,

@@ -5,16 +5,16 @@
 //!   backups/<number>              the list of all files and their parts; written last, and never replaced
 //! ```
 //!
-//! The list with the highest number is the backup. Each run stores the next number, and reuses the parts of the last list
-//! that have not changed. If two nodes run at the same time, only one of them can store its number, and the other one fails.
-//! After that, older lists and parts that the new list does not name are deleted. So erased documents disappear from the
-//! bucket, too.
+//! The manifest, which messages call the list, names all files and their parts. The one with the highest number is the
+//! backup. Each run stores the next number, and reuses the unchanged parts of the last manifest. If two nodes run at
+//! the same time, only one of them can store its number, and the other one fails. After that, older manifests and
+//! parts that the new one does not name are deleted. So erased documents disappear from the bucket, too.
 //!
-//! A run also uses the parts that interrupted runs with its number have sent. They remain until a run has stored this number,
-//! and then all others with this number fail.
+//! A run also uses the parts that interrupted runs with its number have sent. They remain until a run has stored this
+//! number, and then all others with this number fail.
 //!
-//! A run deletes only parts of its own number or earlier ones that its list does not name. A later list names none of these,
-//! because it only reuses parts of the list before.
+//! A run deletes only parts of its own number or earlier ones that its manifest does not name. A later manifest names
+//! none of these, because it only reuses parts of the one before.
 //!
 //! A backup without a local copy has other parts, and the same rules (`backup/direct.rs`).
 
@@ -50,11 +50,11 @@ pub use sums::Sums;
 const PART_BYTES: u64 = 8 << 20;
 /// Parts that are sent or received at the same time. Each is in memory.
 const PARTS_AT_ONCE: usize = 4;
-/// How often the newest list is looked for. New backups can delete it before it is read.
+/// The attempts to read the newest manifest. New backups can delete it before it is read.
 const LOOKS_MAX: usize = 5;
-/// The version of a list of files.
+/// The version of a manifest of files.
 const FORMAT: u32 = 1;
-/// The version of the list of a direct backup.
+/// The version of the manifest of a direct backup.
 const FORMAT_DIRECT: u32 = 2;
 /// The same for one with copies of objects of the archive.
 const FORMAT_COPIES: u32 = 3;
@@ -67,10 +67,10 @@ pub struct List {
     pub time_us: i64,
     /// The id of the local copy from which it was stored.
     pub copy: String,
-    /// The id of the database. Lists of earlier builds have none.
+    /// The id of the database. Manifests of earlier builds have none.
     #[serde(default)]
     database: String,
-    /// The incarnation of the database that has stored it. Lists of earlier builds have none.
+    /// The log generation of the database that has stored it. Manifests of earlier builds have none.
     #[serde(default)]
     pub incarnation: Option<u64>,
     /// The groups that the newest state lacks.
@@ -91,7 +91,7 @@ impl List {
         self.format >= FORMAT_DIRECT
     }
 
-    /// Fails unless the backup in `place` is of the kind that `is_direct` names. One kind cannot continue the other.
+    /// Fails unless the backup in `storage` is of the kind that `is_direct` names. One kind cannot continue the other.
     pub fn check_kind(&self, place: &Place, is_direct: bool) -> Result<()> {
         let (found, advice) = match (self.is_direct(), is_direct) {
             (true, false) => ("without a local copy", "remove backup.copy"),
@@ -121,7 +121,7 @@ struct Part {
     sha256: String,
 }
 
-/// Returns the newest list and its number; `None` if the place has no backup.
+/// Returns the newest manifest and its number; `None` if the storage has no backup.
 pub async fn newest(place: &Place) -> Result<Option<(u64, List)>> {
     for _ in 0..LOOKS_MAX {
         let numbers = lists(place).await?;
@@ -148,12 +148,12 @@ pub async fn newest(place: &Place) -> Result<Option<(u64, List)>> {
     Err(changed(place))
 }
 
-/// Whether the place has a backup, which may be damaged.
+/// Whether the storage has a backup, which may be damaged.
 pub async fn exists(place: &Place) -> Result<bool> {
     Ok(!lists(place).await?.is_empty())
 }
 
-/// Like [`newest`]. Fails if the place has the backups of another database than the one with the id `database`.
+/// Like [`newest`]. Fails if the storage has the backups of another database than the one with the id `database`.
 pub async fn newest_of(place: &Place, database: &str) -> Result<Option<(u64, List)>> {
     let found = newest(place).await?;
     let other = found.as_ref().map(|(_, list)| list.database.as_str());
@@ -169,7 +169,7 @@ fn list_name(number: u64) -> String {
     format!("backups/{number:012}")
 }
 
-/// The numbers of all lists.
+/// The numbers of all manifests.
 async fn lists(place: &Place) -> Result<BTreeSet<u64>> {
     let items = place.list("backups").await?;
     let number = |name: &str| name.strip_prefix("backups/")?.parse().ok();
@@ -192,23 +192,24 @@ fn sha256(bytes: &[u8]) -> String {
 /// A backup folder that is to be stored.
 #[derive(Clone, Copy, Debug)]
 pub struct Source<'a> {
-    /// Nobody may change it meanwhile.
+    /// The folder. It must not change during the upload.
     pub folder: &'a Path,
-    /// Its content.
+    /// The hashes of its files.
     pub sums: &'a Sums,
     /// The id of the folder.
     pub copy: &'a str,
     /// The id of the database.
     pub database: &'a str,
-    /// Its incarnation.
+    /// The log generation of the database.
     pub incarnation: u64,
     /// The time of the newest state in the folder, in microseconds since 1970.
     pub time_us: i64,
 }
 
-/// Stores the backup in a folder as the next one. Its newest state `lacks` these groups. Returns its number.
+/// Uploads a backup folder as the next backup, and returns its number. Its newest state lacks `missing_groups`.
 pub async fn store(place: &Place, source: Source<'_>, lacks: &[u32]) -> Result<u64> {
     let Source { folder, sums, copy, database, incarnation, time_us } = source;
+    // Find the parts that need no upload: those of the last backup, and those of interrupted runs.
     let (last, files_before) = match newest_of(place, database).await? {
         None => (0, Vec::new()),
         Some((number, list)) => list.check_kind(place, false).map(|()| (number, list.files))?,
@@ -229,6 +230,7 @@ pub async fn store(place: &Place, source: Source<'_>, lacks: &[u32]) -> Result<u
     });
     let begun: HashMap<String, String> = begun.collect();
     let run = format!("{own}{}", random_id()?);
+    // Upload the other parts, several at a time.
     let mut files = Vec::new();
     let mut due = Vec::new();
     for (file, (name, parts)) in sums.files().enumerate() {
@@ -253,6 +255,7 @@ pub async fn store(place: &Place, source: Source<'_>, lacks: &[u32]) -> Result<u
     while let Some((file, part)) = sending.try_next().await? {
         files[file].parts.push(part);
     }
+    // Storing the manifest completes the backup.
     let list = List {
         format: FORMAT,
         time_us,
@@ -276,7 +279,7 @@ async fn held_parts(place: &Place) -> Result<HashMap<String, u64>> {
     Ok(place.list("parts").await?.into_iter().map(|it| (it.name, it.bytes)).collect())
 }
 
-/// Makes `list` the backup `number`. `used` are its parts.
+/// Makes `manifest` the backup `number`. `used_parts` are its parts.
 async fn complete(place: &Place, number: u64, list: &List, used: &BTreeSet<&str>) -> Result<()> {
     put_list(place, number, list).await?;
     clean(place, number, used).await.map_err(|error| {
@@ -297,7 +300,7 @@ pub fn random_id() -> Result<String> {
     Ok(format!("{:016x}", u64::from_be_bytes(bytes)))
 }
 
-/// Stores the list that completes a backup. Fails if another run has stored this number or a later one.
+/// Stores the manifest that completes a backup. Fails if another run has stored this number or a later one.
 async fn put_list(place: &Place, number: u64, list: &List) -> Result<()> {
     let overtaken = || {
         let detail = format!("{place}: another node has stored a backup at the same time");
@@ -317,7 +320,8 @@ async fn put_list(place: &Place, number: u64, list: &List) -> Result<()> {
     Ok(())
 }
 
-/// Stores a part and reads it back, unless an interrupted run has stored it as `begun`. Returns the name of the object.
+/// Stores a part and reads it back, unless an interrupted run has stored it as `resumable`. Returns the name of the
+/// object.
 async fn send(
     place: &Place,
     begun: Option<&String>,
@@ -337,8 +341,8 @@ async fn send(
     }
 }
 
-/// Whether the bucket may keep deleted parts. A run does not delete versions, because they are the user's protection against a
-/// server that deletes its backups.
+/// Whether the bucket may keep deleted parts. A run does not delete versions, because they are the user's protection
+/// against a server that deletes its backups.
 pub async fn may_keep_deleted(place: &Place) -> bool {
     let Some(bucket) = place.bucket() else { return false };
     // A marker without a version has no content.
@@ -349,7 +353,7 @@ pub async fn may_keep_deleted(place: &Place) -> bool {
     }
 }
 
-/// Deletes everything that the list `number` has replaced.
+/// Deletes everything that the backup `number` has replaced.
 async fn clean(place: &Place, number: u64, used: &BTreeSet<&str>) -> Result<()> {
     for older in lists(place).await?.range(..number) {
         place.delete(&list_name(*older)).await?;

@@ -1,8 +1,9 @@
 //! Chooses the credentials of a bucket: an access key, or else a role of AWS. The providers of object_store fetch the
 //! credentials of a role, and renew them five minutes before they expire.
 //!
-//! The variables are those of the SDKs (<https://docs.aws.amazon.com/sdkref/latest/guide/standardized-credentials.html>).
-//! Unlike the SDKs, this asks the metadata service of a machine only if a variable allows it.
+//! The variables are those of the SDKs
+//! (<https://docs.aws.amazon.com/sdkref/latest/guide/standardized-credentials.html>). Unlike the SDKs, this asks the
+//! metadata service of a machine only if a variable allows it.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! A place in the file system. An object is a file. It is written under another name, synced, and then renamed.
+//! An object storage in the file system. An object is a file. It is written under another name, synced, and then
+//! renamed.
 #![allow(
     clippy::disallowed_methods,
     reason = "the engine's file-system trait is only for database files"
@@ -24,7 +25,7 @@ pub struct Folder {
     root: PathBuf,
 }
 
-/// The content of folders, with names within the place.
+/// The content of folders, with names within the storage.
 #[derive(Debug, Default)]
 pub struct FolderEntries {
     pub objects: Vec<Item>,
@@ -44,12 +45,12 @@ impl Folder {
         Folder { root }
     }
 
-    /// Creates the folder of the place.
+    /// Creates the folder of the storage.
     pub fn create(&self) -> Result<()> {
         create_folder(&self.root)
     }
 
-    /// Returns `unavailable` if the folder of the place is missing.
+    /// Returns `unavailable` if the folder of the storage is missing.
     pub fn check_exists(&self) -> Result<()> {
         let missing =
             || Error::new(Code::Unavailable, "the folder does not exist, or cannot be entered");
@@ -128,7 +129,8 @@ impl Folder {
         .await
     }
 
-    /// The entries of the folder `prefix`. With `is_deep`, they have the files of all folders below it, and no folders.
+    /// The entries of the folder `prefix`. With `is_recursive`, they have the files of all folders below it, and no
+    /// folders.
     pub async fn entries(&self, prefix: &str, is_deep: bool) -> Result<FolderEntries> {
         let root = self.root.clone();
         let prefix = prefix.to_owned();
@@ -163,7 +165,7 @@ fn is_absent(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
 }
 
-/// Adds the entries of one folder to `found`. `name` is its name within the place.
+/// Adds the entries of one folder to `found`. `name` is its name within the storage.
 fn list_folder(path: &Path, name: &str, found: &mut FolderEntries) -> io::Result<()> {
     let entries = match fs::read_dir(path) {
         Err(error) if is_absent(&error) => return Ok(()),
@@ -243,7 +245,8 @@ pub fn create_folder(folder: &Path) -> Result<()> {
     sync_folder(above)
 }
 
-/// Makes new names in a folder durable, as for a database. Some file systems cannot sync folders, such as network drives.
+/// Makes new names in a folder durable, as for a database. Some file systems cannot sync folders, such as network
+/// drives.
 fn sync_folder(folder: &Path) -> Result<()> {
     RealVfs.sync_dir(folder).map_err(|error| Error::storage("syncing", folder, error))
 }

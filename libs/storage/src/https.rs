@@ -1,6 +1,6 @@
-//! The client for HTTP and HTTPS with which BlockDB reaches others: buckets, web servers, witnesses, time-stamping authorities
-//! and webhooks. It trusts the certificate authorities of this machine, or those in the file that `SSL_CERT_FILE` names. It
-//! uses no proxy, and follows no redirect.
+//! The client for HTTP and HTTPS with which BlockDB reaches others: buckets, web servers, witnesses, time-stamping
+//! authorities and webhooks. It trusts the certificate authorities of this machine, or those in the file that
+//! `SSL_CERT_FILE` names. It uses no proxy, and follows no redirect.
 
 use std::error::Error as _;
 use std::path::Path;
@@ -30,13 +30,14 @@ const IDLE: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
     pub pool: legacy::Client<HttpsConnector<HttpConnector>, HttpRequestBody>,
-    /// The problem with the certificate authorities, if there is one. It is not an error yet, because `http://` needs no
-    /// authority, and those that were read may be enough.
+    /// The problem with the certificate authorities, if there is one. It is not an error yet, because `http://` needs
+    /// no authority, and those that were read may be enough.
     roots_problem: Option<Arc<str>>,
 }
 
 impl Client {
-    /// The end of a message about a connection to `url` that has failed. It is empty if the authorities cannot be the cause.
+    /// The end of a message about a connection to `url` that has failed. It is empty if the authorities cannot be the
+    /// cause.
     pub fn roots_remark(&self, url: &Uri) -> String {
         let problem = self.roots_problem.as_ref().filter(|_| url.scheme_str() == Some("https"));
         problem.map(|problem| format!("; {problem}")).unwrap_or_default()
@@ -76,7 +77,7 @@ fn add_authorities(roots: &mut RootCertStore, path: &Path) -> Result<()> {
     }
 }
 
-/// Creates a pool that waits `timeout` for a new connection. It also trusts the authorities in the file `authority`.
+/// Creates a pool that waits `timeout` for a new connection. It also trusts the authorities in the file `ca_file`.
 pub(crate) fn client(timeout: Duration, authority: Option<&Path>) -> Result<Client> {
     let (mut roots, roots_problem) = roots();
     authority.iter().try_for_each(|path| add_authorities(&mut roots, path))?;
@@ -109,8 +110,8 @@ pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-/// Parses a URL with the scheme `http` or `https` and a host. Returns `None` for any other text. The caller's error should not
-/// repeat the text, because it may contain a password.
+/// Parses a URL with the scheme `http` or `https` and a host. Returns `None` for any other text. The caller's error
+/// should not repeat the text, because it may contain a password.
 pub fn parse_url(text: &str) -> Option<Uri> {
     let url: Uri = text.parse().ok()?;
     let has_host = url.host().is_some_and(|host| !host.is_empty());
@@ -136,7 +137,7 @@ pub struct Sender {
 }
 
 impl Sender {
-    /// A client that waits `timeout` for each answer.
+    /// A client that waits `timeout` for each response.
     pub fn new(timeout: Duration) -> Result<Self> {
         Ok(Sender { client: client(timeout, None)?, timeout, authorization: None })
     }
@@ -146,8 +147,9 @@ impl Sender {
         Sender { authorization, ..self }
     }
 
-    /// Sends a body of the given type. Returns the status and the body of the answer, or why there is none. The reason does
-    /// not contain the URL, which can be secret. If `answer_bytes_max` is 0, the body of the answer is not read.
+    /// Sends a body of the given type. Returns the status and the body of the response, or why there is none. The
+    /// reason does not contain the URL, which can be secret. If `response_bytes_max` is 0, the body of the response is
+    /// not read.
     pub async fn exchange(
         &self,
         url: &Uri,

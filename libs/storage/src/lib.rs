@@ -1,20 +1,21 @@
-//! Places outside of a database that keep its checkpoints, backups and archived segments: a folder, or a bucket of an S3-compatible service.
+//! Object storage outside of a database, for its checkpoints, backups and archived segments: a folder, or a bucket of
+//! an S3-compatible service. Settings call such a destination a *place*.
 //!
-//! [`verify_published`] compares a database with the checkpoints in a place, and [`restore()`] creates one from a backup there.
-//! [`verify_backup`] reads a backup without restoring it.
-//! [`https`] is the client with which all crates of BlockDB reach outsiders.
+//! [`verify_published`] compares a database with the checkpoints in a storage, and [`restore()`] creates one from a
+//! backup there. [`verify_backup`] reads a backup without restoring it. [`https`] is the client with which all crates
+//! of BlockDB reach outsiders.
 //!
-//! A place holds objects: named sequences of bytes. An object is complete or absent, also after a crash.
+//! A storage holds objects: named sequences of bytes. An object is complete or absent, also after a crash.
 //!
 //! ```
-//! # use blockdb_storage::{Place, PlaceOptions};
+//! # use blockdb_storage::{ObjectStorage, PlaceOptions};
 //! # tokio::runtime::Runtime::new()?.block_on(async {
 //! # let folder = tempfile::tempdir()?;
 //! # let address = folder.path().to_str().expect("the path is Unicode");
-//! let place = Place::open(address, &PlaceOptions::default())?;
-//! assert!(place.put_new("orders/12", "a checkpoint".into()).await?);
-//! assert!(!place.put_new("orders/12", "another one".into()).await?);
-//! assert_eq!(place.get("orders/12").await?, Some("a checkpoint".into()));
+//! let storage = ObjectStorage::open(address, &PlaceOptions::default())?;
+//! assert!(storage.put_new("orders/12", "a checkpoint".into()).await?);
+//! assert!(!storage.put_new("orders/12", "another one".into()).await?);
+//! assert_eq!(storage.get("orders/12").await?, Some("a checkpoint".into()));
 //! # Ok::<_, Box<dyn std::error::Error>>(())
 //! # }).map_err(|error| error.to_string())?;
 //! # Ok::<_, Box<dyn std::error::Error>>(())
@@ -73,10 +74,10 @@ enum Kind {
     Bucket(Bucket),
 }
 
-/// An object of a place, as [`Place::list`] returns it.
+/// An object of a storage, as [`Place::list`] returns it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Item {
-    /// Its name within the place.
+    /// Its name within the storage.
     pub name: String,
     /// Its length.
     pub bytes: u64,
@@ -85,13 +86,13 @@ pub struct Item {
 }
 
 impl Place {
-    /// Opens the place at `address`: the path of a folder, `file:///path` or `s3://bucket/prefix`. This only checks the
-    /// address and the options. The first call of another method connects to the storage, or creates the folder.
+    /// Opens the storage at `address`: the path of a folder, `file:///path` or `s3://bucket/prefix`. This only checks
+    /// the address and the options. The first call of another method connects to the storage, or creates the folder.
     pub fn open(address: &str, options: &PlaceOptions) -> Result<Place> {
         Place::with_retries(address, options, s3::RETRIES)
     }
 
-    /// [`Place::open`] with this limit for the repetitions of a request.
+    /// [`Place::open`] with this limit for the retries of a request.
     fn with_retries(address: &str, options: &PlaceOptions, retries: usize) -> Result<Place> {
         let kind = match Address::parse(address)? {
             Address::Folder(_) if options.retain_days.is_some() => {
@@ -143,8 +144,8 @@ impl Place {
         }
     }
 
-    /// The part `range` of an object, and the length of all of it; `None` if it does not exist. The part is shorter if the object
-    /// ends before it. If it is empty, the length can be too small.
+    /// The part `range` of an object, and the length of all of it; `None` if it does not exist. The part is shorter if
+    /// the object ends before it. If it is empty, the length can be too small.
     pub async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<(Bytes, u64)>> {
         check_name(name)?;
         match &self.0 {
@@ -163,7 +164,7 @@ impl Place {
         }
     }
 
-    /// All objects whose names begin with `prefix/`, sorted by name. An empty `prefix` lists the whole place.
+    /// All objects whose names begin with `prefix/`, sorted by name. An empty `prefix` lists the whole storage.
     pub async fn list(&self, prefix: &str) -> Result<Vec<Item>> {
         let prefix = folder_name(prefix)?;
         let mut items = match &self.0 {
@@ -174,8 +175,9 @@ impl Place {
         Ok(items)
     }
 
-    /// The folders directly in `prefix`, with their full names and sorted. An empty `prefix` means the whole place. The objects in
-    /// these folders are not listed, so their number does not matter. In a file system, a folder can be empty.
+    /// The folders directly in `prefix`, with their full names and sorted. An empty `prefix` means the whole storage.
+    /// The objects in these folders are not listed, so their number does not matter. In a file system, a folder can be
+    /// empty.
     pub async fn folders(&self, prefix: &str) -> Result<Vec<String>> {
         let prefix = folder_name(prefix)?;
         let mut names = match &self.0 {
@@ -187,11 +189,11 @@ impl Place {
         Ok(names)
     }
 
-    /// The names below `prefix/` that [`Place::list`] omits although the place stores something under them, sorted.
+    /// The names below `prefix/` that [`Place::list`] omits although the storage stores something under them, sorted.
     /// [`Place::delete_versions`] removes them.
     ///
-    /// In a bucket, these are deleted objects that have left versions or a delete marker. In a folder, they are the temporary files
-    /// of writes. A write that is still running fails if its file is deleted.
+    /// In a bucket, these are deleted objects that have left versions or a delete marker. In a folder, they are the
+    /// temporary files of writes. A write that is still running fails if its file is deleted.
     pub async fn remains(&self, prefix: &str) -> Result<Vec<String>> {
         let prefix = folder_name(prefix)?;
         let mut names = match &self.0 {
@@ -202,11 +204,12 @@ impl Place {
         Ok(names)
     }
 
-    /// Lets the service copy the object `from` of `source`, so that its content does not pass through this machine. The copy
-    /// replaces an object with the name `to`. It must take less than the timeout of one request.
+    /// Lets the service copy the object `from` of `source`, so that its content does not pass through this machine.
+    /// The copy replaces an object with the name `to`. It must take less than the timeout of one request.
     ///
-    /// Returns false if the places are not buckets of one service, or if the service refuses the copy or does not implement it.
-    /// The caller then has to send the content. The error is `not_found` if the service reports that `from` does not exist.
+    /// Returns false if the storages are not buckets of one service, or if the service refuses the copy or does not
+    /// implement it. The caller then has to send the content. The error is `not_found` if the service reports that
+    /// `from` does not exist.
     pub async fn copy_from(&self, source: &Place, from: &str, to: &str) -> Result<bool> {
         check_name(from)?;
         check_name(to)?;
@@ -233,8 +236,8 @@ impl Place {
         }
     }
 
-    /// Like [`Place::delete`], but a bucket with versions does not keep the content either. This fails if a version is left, for
-    /// example because of object lock. It also accepts the names that [`Place::remains`] returns.
+    /// Like [`Place::delete`], but a bucket with versions does not keep the content either. This fails if a version is
+    /// left, for example because of object lock. It also accepts the names that [`Place::remains`] returns.
     pub async fn delete_versions(&self, name: &str) -> Result<()> {
         check_stored_name(name)?;
         match &self.0 {

@@ -1,4 +1,4 @@
-//! How to reach a bucket.
+//! The options for reaching a bucket, and their defaults from the environment.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -14,13 +14,14 @@ pub(crate) const AMAZON: &str = "amazon";
 /// A file of credentials has a few lines.
 const CREDENTIALS_BYTES_MAX: usize = 64 << 10;
 
-/// Options of [`Place::open`](crate::Place::open). Each is for buckets. The variables of AWS in the environment replace
-/// those that are `None`.
+/// Options of [`Place::open`](crate::Place::open). Each is for buckets. The variables of AWS in the environment
+/// replace those that are `None`.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct PlaceOptions {
     /// The URL of an S3-compatible service. Otherwise `AWS_ENDPOINT_URL_S3`, `AWS_ENDPOINT_URL` or that of Amazon.
     pub endpoint: Option<String>,
-    /// The region. Otherwise `AWS_REGION`, `AWS_DEFAULT_REGION` or `us-east-1`. If the service names another one, that is used.
+    /// The region. Otherwise `AWS_REGION`, `AWS_DEFAULT_REGION` or `us-east-1`. If the service names another one, that
+    /// is used.
     pub region: Option<String>,
     /// The access key. Otherwise `AWS_ACCESS_KEY_ID`, with the secret and the token of the environment. Without a key,
     /// the variables of AWS can name the role of a pod, a task or a machine.
@@ -29,14 +30,16 @@ pub struct PlaceOptions {
     pub secret_access_key: Option<String>,
     /// The token of temporary credentials that belongs to `access_key_id`.
     pub session_token: Option<String>,
-    /// A file with lines like `AWS_ACCESS_KEY_ID=…`, which replace the access key of the environment. `access_key_id` replaces it.
+    /// A file with lines like `AWS_ACCESS_KEY_ID=…`, which replace the access key of the environment. `access_key_id`
+    /// replaces it.
     pub credentials_file: Option<PathBuf>,
-    /// A PEM file with certificate authorities to trust in addition to those of the machine. Otherwise `AWS_CA_BUNDLE`.
+    /// A PEM file with certificate authorities to trust in addition to those of the machine. Otherwise
+    /// `AWS_CA_BUNDLE`.
     pub authority_file: Option<PathBuf>,
-    /// Forbids everyone to delete or replace stored versions for this number of days (S3 object lock in compliance mode).
-    /// The bucket must have object lock.
+    /// Forbids everyone to delete or replace stored versions for this number of days (S3 object lock in compliance
+    /// mode). The bucket must have object lock.
     pub retain_days: Option<u32>,
-    /// How long to wait for an answer, and for each piece of its content. 30 seconds if `None`. Uploads get more time.
+    /// The timeout for a response, and for each piece of its content. 30 seconds if `None`. Uploads get more time.
     pub timeout: Option<Duration>,
 }
 

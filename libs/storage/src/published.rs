@@ -1,7 +1,8 @@
-//! Published checkpoints: copies of signed checkpoints in a place that the owner of a log cannot change.
+//! Published checkpoints: copies of signed checkpoints in a storage that the owner of a log cannot change.
 //!
-//! A checkpoint is the object `<origin>/<size>.checkpoint`. The size has 20 digits, so that names are sorted by it. The object
-//! `<origin>/latest` is a copy of the newest one, for readers that cannot list the place. A larger checkpoint replaces it.
+//! A checkpoint is the object `<origin>/<size>.checkpoint`. The size has 20 digits, so that names are sorted by it.
+//! The object `<origin>/latest` is a copy of the newest one, for readers that cannot list the storage. A larger
+//! checkpoint replaces it.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -82,7 +83,8 @@ fn reserved(db: &Db) -> Result<Vec<blockdb::CollectionInfo>> {
     }
 }
 
-/// The origins that are asked for where nothing can be listed: `origin`, the first log of its name, and its neighbours.
+/// The origins that are asked for where nothing can be listed: `origin`, the first log of its name, and its
+/// neighbours.
 fn guessed_logs(origin: &str) -> BTreeSet<String> {
     let log = LogName::of(origin);
     let numbers = [1, log.number.max(2) - 1, log.number, log.number.saturating_add(1)];
@@ -128,8 +130,8 @@ impl Source {
 /// Names of objects by the escaped origin, each sorted by size.
 type Logs = BTreeMap<String, Vec<String>>;
 
-/// The published checkpoints of a place, to be compared with a database. The methods wait for the storage, so async code must
-/// call them on a thread of its own.
+/// The published checkpoints of a storage, to be compared with a database. The methods wait for the storage, so async
+/// code must call them on a thread of its own.
 ///
 /// ```no_run
 /// use blockdb::Db;
@@ -164,8 +166,8 @@ pub struct PublishedReport {
 }
 
 impl Published {
-    /// Lists the checkpoints in the place at `address`. Returns `not_found` if there are none. The address can also be that of
-    /// a web server or a public bucket, as `https://audit.example.com/checkpoints`. It cannot be listed, so
+    /// Lists the checkpoints in the storage at `address`. Returns `not_found` if there are none. The address can also
+    /// be that of a web server or a public bucket, as `https://audit.example.com/checkpoints`. It cannot be listed, so
     /// [`Published::check`] reads the newest checkpoint of each log there.
     pub fn list(address: &str, options: &PlaceOptions) -> Result<Published> {
         let runtime = new_runtime()?;
@@ -198,12 +200,12 @@ impl Published {
         }
     }
 
-    /// Checks that the logs of `db` contain every published checkpoint: all logs, or that of the collection `name`. `keys`
-    /// are the trusted verifier keys. Without them, those of the database are used.
+    /// Checks that the logs of `db` contain every published checkpoint: all logs, or that of the collection `name`.
+    /// `keys` are the trusted verifier keys. Without them, those of the database are used.
     ///
-    /// Errors: `integrity_violation` names the first checkpoint that contradicts a log. Both signed notes are then in a file
-    /// next to `evidence`, whose name ends with `.evidence-` and a number. `not_found` if the place has no checkpoint of this
-    /// database.
+    /// Errors: `integrity_violation` names the first checkpoint that contradicts a log. Both signed notes are then in
+    /// a file next to `evidence`, whose name ends with `.evidence-` and a number. `not_found` if the storage has no
+    /// checkpoint of this database.
     pub fn check(
         &self,
         db: &Db,
@@ -311,8 +313,8 @@ impl Published {
         Err(Error::new(Code::IntegrityViolation, detail))
     }
 
-    /// Why the log `published` is not compared with the live log `own` of the same name. Both origins are escaped. Fails if
-    /// it has replaced the live log.
+    /// Why the log `published` is not compared with the log `live_origin` of the same name. Both origins are escaped.
+    /// Fails if it has replaced the live log.
     fn left_out(&self, published: &str, own: &str, keys: &VerifierKeys) -> Result<Option<String>> {
         let published = unescape(published);
         let own = unescape(own);
@@ -348,7 +350,8 @@ impl Published {
         Ok(found.into_iter().flatten().collect())
     }
 
-    /// Compares one log with the published checkpoints of itself (`is_own`) or of an earlier log, the smallest first.
+    /// Compares one log with the published checkpoints of itself (`is_live_log`) or of an earlier log, the smallest
+    /// first.
     fn check_log(
         &self,
         db: &Db,
@@ -432,8 +435,8 @@ impl Published {
     }
 }
 
-/// Why a published checkpoint and the log contradict each other; `None` if the log contains it. An error means that they cannot
-/// be compared. `is_contained` decides if the log has no proof.
+/// Why a published checkpoint and the log contradict each other; `None` if the log contains it. An error means that
+/// they cannot be compared. `is_contained` decides if the log has no proof.
 fn contradiction(
     collection: &Collection,
     shown: &Checkpoint,
@@ -472,8 +475,8 @@ fn contradiction(
     Ok(compare_in_history(held, shown, proof.as_ref()).err())
 }
 
-/// The state of a restored log before its signing keys are back: the root in the header of its last block. That block has
-/// the leaf of the restore or later ones, so the root covers all restored leaves.
+/// The state of a restored log before its signing keys are back: the root in the header of its last block. That block
+/// has the leaf of the restore or later ones, so the root covers all restored leaves.
 fn unsigned_state(collection: &Collection) -> Result<Checkpoint> {
     let block = collection.block(collection.describe()?.blocks.saturating_sub(1))?;
     let root = unhex(&block.merkle_root).ok_or_else(|| {

@@ -1,4 +1,4 @@
-//! Stores checkpoints in a place. `published.rs` describes their names, and compares them with a database.
+//! Stores checkpoints in a storage. `published.rs` describes their names, and compares them with a database.
 
 use blockdb::proof::Checkpoint;
 use blockdb::{Code, Error, Result};
@@ -7,10 +7,10 @@ use bytes::Bytes;
 use crate::Place;
 use crate::published::{LATEST, escape, name_of, read};
 
-/// Stores a signed checkpoint in `place`, and again as `latest` if it is the newest one of its log. Returns false if it was
-/// stored before.
+/// Stores a signed checkpoint in `storage`, and again as `latest` if it is the newest one of its log. Returns false if
+/// it was stored before.
 ///
-/// Errors: `integrity_violation` if the place has another checkpoint of this log with the same size.
+/// Errors: `integrity_violation` if the storage has another checkpoint of this log with the same size.
 pub async fn publish(place: &Place, note: &str) -> Result<bool> {
     let is_new = publish_copy(place, note).await?;
     // Also if it is not new, because a crash may have prevented the second copy.
@@ -33,8 +33,8 @@ pub async fn publish_copy(place: &Place, note: &str) -> Result<bool> {
     Ok(is_new)
 }
 
-/// The checkpoint in the object `latest` of a log. Its signatures are not verified. `None` if the object is missing, or if it
-/// is not a checkpoint of this log.
+/// The checkpoint in the object `latest` of a log. Its signatures are not verified. `None` if the object is missing,
+/// or if it is not a checkpoint of this log.
 pub async fn latest(place: &Place, origin: &str) -> Result<Option<Checkpoint>> {
     let stored = place.get(&format!("{}/{LATEST}", escape(origin))).await?;
     let stored = stored.and_then(|bytes| read(&bytes).ok()).map(|(_, checkpoint)| checkpoint);

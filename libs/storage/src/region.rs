@@ -1,5 +1,6 @@
-//! The region of a bucket. A service refuses a request that is signed for another one, and names the right one in a header
-//! (<https://docs.aws.amazon.com/AmazonS3/latest/API/API_HeadBucket.html>). All further requests use that region.
+//! The region of a bucket. A service refuses a request that is signed for another one, and names the right one in a
+//! header (<https://docs.aws.amazon.com/AmazonS3/latest/API/API_HeadBucket.html>). All further requests use that
+//! region.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -28,7 +29,7 @@ impl Region {
         self.current.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Adopts and returns the region that `response` names, if it refuses a request for the region `used`.
+    /// Adopts and returns the region that `response` names, if it refuses a request for the region `request_region`.
     pub fn follow<B>(&self, used: &str, response: &Response<B>) -> Option<String> {
         let named = response.headers().get(HEADER)?.to_str().ok()?;
         // It can become a part of a host name.

@@ -16,8 +16,8 @@ pub async fn blocking<T: Send + 'static>(
     spawn_blocking(work).await.map_err(failed)?
 }
 
-/// Runs the future that `begin` returns, and waits for its result. It gets a runtime and a thread of its own, so the caller
-/// may belong to another runtime.
+/// Runs the future that `make_future` returns, and waits for its result. It gets a runtime and a thread of its own, so
+/// the caller may belong to another runtime.
 pub fn block_on<T: Send, F: Future<Output = Result<T>>>(
     begin: impl FnOnce() -> F + Send,
 ) -> Result<T> {
@@ -39,7 +39,7 @@ impl OwnRuntime {
         new_runtime().map(|runtime| OwnRuntime(Some(runtime)))
     }
 
-    /// Runs the future that `begin` returns, and waits for its result.
+    /// Runs the future that `make_future` returns, and waits for its result.
     pub fn wait<T: Send, F: Future<Output = Result<T>>>(
         &self,
         begin: impl FnOnce() -> F + Send,
@@ -66,8 +66,8 @@ pub(crate) fn new_runtime() -> Result<Runtime> {
 
 /// Runs `work` on a new thread, and waits for its result.
 ///
-/// The caller's thread may belong to a runtime, where no other one can run. Or it may belong to `blockdb::api::calls`, which
-/// repeats a call after each wait, and so allows only one request to a server.
+/// The caller's thread may belong to a runtime, where no other one can run. Or it may belong to `blockdb::api::calls`,
+/// which repeats a call after each wait, and so allows only one request to a server.
 pub(crate) fn on_own_thread<T: Send>(work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
     thread::scope(|scope| {
         let started = thread::Builder::new().spawn_scoped(scope, work);

@@ -1,4 +1,4 @@
-//! A place in a bucket of Amazon S3 or of a compatible service.
+//! An object storage in a bucket of Amazon S3 or of a compatible service.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -39,13 +39,13 @@ const PARTS_AT_ONCE: usize = 4;
 /// Received bytes are collected up to this size, and then written.
 const WRITE_BYTES: usize = 1 << 20;
 
-/// Wait for an answer, unless the options say otherwise.
+/// The default timeout of a response.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Repetitions after an error of the connection or of the service.
+/// Retries after an error of the connection or of the service.
 pub const RETRIES: usize = 4;
 /// The pause after two requests for a new object have collided.
 const CONFLICT_PAUSE: Duration = Duration::from_millis(200);
-/// No repetition begins after this time.
+/// No retry begins after this time.
 const RETRY_TIME: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug)]
@@ -142,12 +142,12 @@ impl Bucket {
         key.map_err(|error| Error::invalid(format!("{self}: {error}")))
     }
 
-    /// The key of a folder; that of the place for an empty name.
+    /// The key of a folder; that of the storage for an empty name.
     fn folder_key(&self, name: &str) -> Result<Key> {
         if name.is_empty() { Ok(self.prefix.clone()) } else { self.key(name) }
     }
 
-    /// The name of a key within the place.
+    /// The name of a key within the storage.
     fn name_of<'k>(&self, key: &'k str) -> Option<&'k str> {
         match self.prefix.is_root() {
             true => Some(key),
@@ -156,7 +156,8 @@ impl Bucket {
         }
     }
 
-    /// The error of a request. Its text contains no credentials: [`crate::service`] shortens the answers of the service.
+    /// The error of a request. Its text contains no credentials: [`crate::service`] shortens the responses of the
+    /// service.
     fn failure(&self, action: &str, error: &object_store::Error) -> Error {
         let code = match error {
             object_store::Error::NotFound { .. } => Code::NotFound,
@@ -174,7 +175,8 @@ impl Bucket {
 
     pub async fn put_new(&self, name: &str, bytes: Bytes) -> Result<bool> {
         let key = self.key(name)?;
-        // If an answer is lost, the repeated request finds the object of the first one. The mark shows who created it.
+        // If a response is lost, the repeated request finds the object of the first one. The id shows which call
+        // created it.
         let mark = Uuid::new_v4().to_string();
         for _ in 0..=RETRIES {
             match self.try_put_new(&key, bytes.clone(), &mark).await? {
@@ -186,8 +188,8 @@ impl Bucket {
         Err(Error::new(Code::Unavailable, detail))
     }
 
-    /// `None` if the upload must be repeated. S3 answers 409 while another request creates the object, and that one can still fail
-    /// (<https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutObject.html>).
+    /// `None` if the upload must be repeated. S3 responds with 409 while another request creates the object, and that
+    /// one can still fail (<https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutObject.html>).
     async fn try_put_new(&self, key: &Key, bytes: Bytes, mark: &str) -> Result<Option<bool>> {
         let label = Attribute::Metadata("blockdb-put".into());
         let mut attributes = Attributes::new();
@@ -370,12 +372,12 @@ impl Bucket {
         let all = self.versions(prefix, "").await?;
         let hidden = all.into_iter().flatten().filter(|(_, stored)| stored.is_hidden);
         let names = hidden.map(|(name, _)| format!("{start}{name}"));
-        // Other tools can have left keys that no place creates, such as the name of a folder.
+        // Other tools can have left keys that no storage creates, such as the name of a folder.
         Ok(names.filter(|name| check_stored_name(name).is_ok()).collect())
     }
 
-    /// All versions of the objects in `folder` whose names end with `ending`, by their names within it. `None` if the service
-    /// has no versions.
+    /// All versions of the objects in `folder` whose names end with `suffix`, by their names within it. `None` if the
+    /// service has no versions.
     pub async fn versions(
         &self,
         folder: &str,
@@ -408,8 +410,9 @@ impl Bucket {
             }
             Ok::<_, Error>(())
         };
-        // An object has the id `null` if it was stored while the bucket had no versioning. With versioning, only a request with
-        // this id deletes it. Without, the service or the user's permissions may allow only the ordinary request.
+        // An object has the id `null` if it was stored while the bucket had no versioning. With versioning, only a
+        // request with this id deletes it. Without, the service or the user's permissions may allow only the ordinary
+        // request.
         let may_lack_versions = matches!(&ids.concat()[..], "" | "null");
         let refusal = match by_id.await {
             Ok(()) => None,
@@ -430,8 +433,8 @@ impl Bucket {
         }
     }
 
-    /// The ids of all versions of a key, the oldest first, and then those of its delete markers. If a deletion in this order is
-    /// interrupted, no older content becomes visible.
+    /// The ids of all versions of a key, the oldest first, and then those of its delete markers. If a deletion in this
+    /// order is interrupted, no older content becomes visible.
     async fn version_ids(&self, key: &Key) -> Result<Vec<String>> {
         let listed = self.signed.versions(key.as_ref(), "").await?;
         // Longer names begin with this one too.
@@ -460,7 +463,7 @@ fn is_absent(error: &object_store::Error) -> bool {
     matches!(error, object_store::Error::NotFound { .. }) && !cause(error).contains("NoSuchBucket")
 }
 
-/// Whether the service lacks a feature that the request uses. Some answer with another status than 501.
+/// Whether the service lacks a feature that the request uses. Some respond with another status than 501.
 fn is_not_implemented(error: &object_store::Error) -> bool {
     let cause = cause(error);
     cause.contains("NotImplemented") || cause.contains("501 Not Implemented")

@@ -1,5 +1,5 @@
-//! Connects object_store to the client in `https.rs`. It limits the time of requests, adds object lock to them, and removes
-//! credentials from the error messages of a service.
+//! Connects object_store to the client in `https.rs`. It limits the time of requests, adds object lock to them, and
+//! removes credentials from the error messages of a service.
 
 use std::error::Error as StdError;
 use std::path::Path;
@@ -26,7 +26,8 @@ use tower_http::timeout::TimeoutBody;
 use crate::https::{self, Client, proxy_remark};
 use crate::region::Region;
 
-/// The slowest upload, in bytes per second. A request gets time for its content in addition to the time for the answer.
+/// The slowest upload, in bytes per second. A request gets time for its content in addition to the time for the
+/// response.
 const UPLOAD_RATE_MIN: u64 = 64 << 10;
 /// Maximum length read of an error message of the service.
 const MESSAGE_BYTES_MAX: usize = 64 << 10;
@@ -48,7 +49,8 @@ impl HttpConnector for Connector {
 }
 
 impl Connector {
-    /// A client that waits `timeout` for each answer, and also trusts the file `authority`. Requests to a bucket need the `signer`.
+    /// A client that waits `timeout` for each response, and also trusts the file `ca_file`. Requests to a bucket need
+    /// the `signer`.
     pub fn new(
         timeout: Duration,
         authority: Option<&Path>,
@@ -71,7 +73,7 @@ struct Service {
     signer: Option<Signer>,
 }
 
-/// The answer of a bucket that refuses the credentials, or this request with them. The request is not repeated.
+/// The response of a bucket that refuses the credentials, or this request with them. The request is not repeated.
 #[derive(Debug)]
 struct Denial(String);
 
@@ -83,7 +85,7 @@ impl fmt::Display for Denial {
 
 impl StdError for Denial {}
 
-/// Whether an answer with this [`message`] is a [`Denial`]. S3 refuses session tokens with the status 400.
+/// Whether a response with this [`message`] is a [`Denial`]. S3 refuses session tokens with the status 400.
 fn is_denial(status: StatusCode, message: &str) -> bool {
     let code = message.split([':', ';']).next().unwrap_or_default();
     matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
@@ -109,7 +111,8 @@ pub fn lacks_permission(error: &(dyn StdError + 'static)) -> bool {
 /// The error for a role whose credentials cannot be fetched.
 pub fn role_failure(role: &str, error: &object_store::Error) -> object_store::Error {
     let why = format!("no credentials from {role}: {}", cause(error));
-    // The type that has the status is private. STS refuses a token with 400, and a machine without a role answers 404.
+    // The type that has the status is private. STS refuses a token with 400, and a machine without a role responds
+    // with 404.
     let is_refused = [400, 401, 403, 404].iter().any(|it| why.contains(&format!("code: {it} ")));
     let source: Box<dyn StdError + Send + Sync> =
         if is_refused { Box::new(Denial(why)) } else { Box::new(io::Error::other(why)) };
@@ -159,7 +162,8 @@ impl HttpService for Service {
             let body = HttpResponseBody::new(body.map_err(|error| incomplete(&*error)));
             return Ok(HttpResponse::from_parts(head, body));
         }
-        // object_store continues an object that breaks off, but it does not repeat a request whose other answer breaks off.
+        // object_store continues an object that breaks off, but it does not repeat a request whose other response
+        // breaks off.
         match body.collect().await {
             Ok(content) => Ok(HttpResponse::from_parts(head, content.to_bytes().into())),
             Err(error) => Err(incomplete(&*error)),
@@ -201,9 +205,9 @@ impl Service {
         Err(unreached(format!("no connection: {why}{advice}{remark}")))
     }
 
-    /// Replaces the content of an error by its code and message. Other parts can repeat the headers of the request, and
-    /// so a session token. A [`Denial`] of a bucket is returned as an error, because object_store loses the status of some
-    /// answers, such as those to a list.
+    /// Replaces the content of an error by its code and message. Other parts can repeat the headers of the request,
+    /// and so a session token. A [`Denial`] of a bucket is returned as an error, because object_store loses the status
+    /// of some responses, such as those to a list.
     async fn shorten(&self, response: Response<Incoming>) -> Result<HttpResponse, HttpError> {
         let (head, body) = response.into_parts();
         let content = timeout(self.timeout, Limited::new(body, MESSAGE_BYTES_MAX).collect()).await;
@@ -242,7 +246,7 @@ fn has_parameter(request: &HttpRequest, name: &str) -> bool {
     query.split('&').any(|pair| pair.split('=').next() == Some(name))
 }
 
-/// Whether the answer is the content of an object, which can be large. The others are short, as a page of a list.
+/// Whether the response is the content of an object, which can be large. The others are short, as a page of a list.
 fn reads_object(request: &HttpRequest) -> bool {
     let is_list = has_parameter(request, "list-type") || has_parameter(request, "versions");
     *request.method() == Method::GET && !is_list
@@ -257,7 +261,8 @@ fn creates_object(request: &HttpRequest) -> bool {
     }
 }
 
-/// Adds the headers that buckets with object lock need, and follows the region. object_store can do neither, so these requests are signed again.
+/// Adds the headers that buckets with object lock need, and follows the region. object_store can do neither, so these
+/// requests are signed again.
 #[derive(Debug)]
 pub struct Signer {
     /// For how long new objects are retained.

@@ -1,4 +1,5 @@
-//! Signs and sends the requests to a bucket that object_store lacks: those for versions, and a copy from another bucket.
+//! Signs and sends the requests to a bucket that object_store lacks: those for versions, and a copy from another
+//! bucket.
 
 use std::error::Error as StdError;
 use std::fmt;
@@ -15,7 +16,7 @@ use url::Url;
 
 use crate::service;
 
-/// The pause before the first repetition of a request. Each further one is twice as long.
+/// The pause before the first retry of a request. Each further one is twice as long.
 const PAUSE: Duration = Duration::from_millis(200);
 /// The characters that a signature needs encoded in a path
 /// (<https://docs.aws.amazon.com/IAM/latest/UserGuide/reference_sigv-create-signed-request.html>).
@@ -31,7 +32,7 @@ pub struct SignedClient {
     pub bucket: String,
     pub credentials: AwsCredentialProvider,
     pub region: String,
-    /// Repetitions after an error of the connection or of the service.
+    /// Retries after an error of the connection or of the service.
     pub retries: usize,
 }
 
@@ -81,8 +82,8 @@ impl SignedClient {
         }
     }
 
-    /// Sends a request, and repeats it after failures of the connection or the service. `advice` is added to the error if a
-    /// permission is missing.
+    /// Sends a request, and repeats it after failures of the connection or the service. `advice` is added to the error
+    /// if a permission is missing.
     pub async fn send(
         &self,
         method: Method,
@@ -135,7 +136,7 @@ impl SignedClient {
     }
 }
 
-/// The error for an answer that reports a failure.
+/// The error for a response that reports a failure.
 pub fn refusal(code: Code, status: StatusCode, body: &[u8]) -> Error {
     let why = String::from_utf8_lossy(body);
     Error::new(code, format!("the response has the status {status}: {why}"))

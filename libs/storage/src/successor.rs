@@ -1,5 +1,6 @@
-//! Links a backup to the one that follows it. A backup has one history, so a database that was restored to an earlier moment begins
-//! another one. Operators and their scripts keep the first address, and must not get the abandoned history from it.
+//! Links a backup to the one that follows it. A backup has one history, so a database that was restored to an earlier
+//! moment begins another one. Operators and their scripts keep the first address, and must not get the abandoned
+//! history from it.
 
 use std::path::{Path, PathBuf};
 
@@ -53,8 +54,8 @@ pub struct Located {
     pub note: Option<String>,
 }
 
-/// Finds the backup of the history that was in use `at` a time, or is in use now. `first` is the address of an earlier one, or its own.
-/// Returns `not_found` if a link leads to this history, but its backup is missing.
+/// Finds the backup of the history that was in use `at` a time, or is in use now. `first` is the address of an earlier
+/// one, or its own. Returns `not_found` if a link leads to this history, but its backup is missing.
 pub fn locate(first: &Path, at: Option<Timestamp>, options: &PlaceOptions) -> Result<Located> {
     let mut located = Located { address: first.to_owned(), note: None };
     let Some(first) = first.to_str() else { return Ok(located) };
@@ -83,7 +84,8 @@ pub fn last(first: &str, options: &PlaceOptions) -> Result<String> {
     Ok(links(first, options)?.pop().map_or_else(|| first.to_owned(), |link| link.place))
 }
 
-/// Records in the backup `earlier` that it continues in `place` from `time` on. `restored` is the time of the restored state.
+/// Records in the backup `earlier` that it continues in `next_address` from `time` on. `restored` is the time of the
+/// restored state.
 pub fn link(
     earlier: &str,
     place: &str,

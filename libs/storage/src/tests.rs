@@ -1,4 +1,4 @@
-//! Places in folders. `cargo xtask` tests buckets with a real service.
+//! Object storages in folders. `cargo xtask` tests buckets with a real service.
 
 #![allow(clippy::disallowed_methods, reason = "tests use real files")]
 

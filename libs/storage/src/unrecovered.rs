@@ -1,5 +1,6 @@
-//! Compares a checkpoint with the folder of a killed process. Its newest leaves are only in the write-ahead log, so it cannot
-//! make consistency proofs until it is opened for writing. A missing proof then shows nothing, so `verify` hashes them.
+//! Compares a checkpoint with the folder of a killed process. Its newest leaves are only in the write-ahead log, so it
+//! cannot make consistency proofs until it is opened for writing. A missing proof then shows nothing, so `verify`
+//! hashes them.
 
 use blockdb::proof::VerifierKeys;
 use blockdb::{Code, Db, Error, NotCompared, Reason, Result, VerifyOptions};

@@ -1,5 +1,5 @@
-//! The versions of the objects in a bucket. Object lock protects one version. It prevents neither a newer version nor a
-//! delete marker, and both hide the locked version from ordinary requests.
+//! The versions of the objects in a bucket. Object lock protects one version. It prevents neither a newer version nor
+//! a delete marker, and both hide the locked version from ordinary requests.
 //!
 //! object_store cannot list or delete versions, so this sends the requests itself:
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/API_ListObjectVersions.html>.
@@ -46,8 +46,8 @@ struct Entry {
 }
 
 impl SignedClient {
-    /// Returns the objects whose keys begin with `prefix` and end with `ending`, by the rest of the key after `prefix`.
-    /// Returns `None` if the service has no versions.
+    /// Returns the objects whose keys begin with `prefix` and end with `suffix`, by the rest of the key after
+    /// `prefix`. Returns `None` if the service has no versions.
     pub async fn versions(
         &self,
         prefix: &str,

@@ -1,5 +1,5 @@
-//! Published checkpoints behind an HTTP address: a public bucket, or a web server with the files of a folder. It is only read,
-//! and it cannot be listed.
+//! Published checkpoints behind an HTTP address: a public bucket, or a web server with the files of a folder. It is
+//! only read, and it cannot be listed.
 
 use std::fmt;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::service::{self, Connector};
 
 /// Maximum length of an object. Checkpoints are shorter.
 const BYTES_MAX: usize = 1 << 20;
-/// Wait for an answer, and for each piece of its content.
+/// The timeout for a response, and for each piece of its content.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug)]
@@ -66,7 +66,7 @@ impl Web {
         let response = response.map_err(|error| failed(&service::cause(&error)))?;
         match response.status() {
             StatusCode::OK => {}
-            // S3 answers 403 for a missing object if the public may not list the bucket.
+            // S3 responds with 403 for a missing object if the public may not list the bucket.
             StatusCode::NOT_FOUND | StatusCode::GONE | StatusCode::FORBIDDEN => return Ok(None),
             StatusCode::UNAUTHORIZED => {
                 let why = "the web server requires a login; make the checkpoints public";

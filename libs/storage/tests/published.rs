@@ -43,7 +43,7 @@ fn serve(folder: PathBuf) -> String {
     address
 }
 
-/// Answers one request.
+/// Responds to one request.
 fn answer(folder: &Path, mut stream: TcpStream) {
     let lines = BufReader::new(stream.try_clone().unwrap()).lines().map(Result::unwrap);
     let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
@@ -149,7 +149,8 @@ fn a_log_must_contain_all_published_checkpoints_and_a_forged_one_is_named_with_b
     assert!(evidence.iter().any(has_both), "{evidence:?}");
 }
 
-/// Answers requests for a bucket with `answer`, which gets the path with the query. Returns the options for this service.
+/// Responds to requests for a bucket with `respond`, which gets the path with the query. Returns the options for this
+/// service.
 fn service(answer: impl Fn(&str) -> (u16, String) + Send + 'static) -> PlaceOptions {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoint = Some(format!("http://{}", listener.local_addr().unwrap()));

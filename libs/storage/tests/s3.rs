@@ -1,5 +1,5 @@
-//! Buckets of a real S3-compatible server, which checks signatures, also over a connection with faults. The server is moto.
-//! `cargo xtask test --only storage` installs it and runs these tests.
+//! Buckets of a real S3-compatible server, which checks signatures, also over a connection with faults. The server is
+//! moto. `cargo xtask test --only storage` installs it and runs these tests.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
@@ -115,7 +115,7 @@ async fn requests_are_repeated_after_faults_for_a_limited_time() {
     for (number, fault) in faults.iter().enumerate() {
         let name = format!("object-{number}");
         due.lock().unwrap().push_back(fault.clone());
-        // It created the object itself, also if the first answer was lost.
+        // It created the object itself, also if the first response was lost.
         assert!(place.put_new(&name, "one".into()).await.unwrap(), "{fault:?}");
         assert!(!place.put_new(&name, "two".into()).await.unwrap(), "{fault:?}");
         due.lock().unwrap().push_back(fault.clone());
@@ -125,7 +125,7 @@ async fn requests_are_repeated_after_faults_for_a_limited_time() {
     }
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), vec![1; LARGE]).unwrap();
-    // A late answer to a large request would take minutes.
+    // A late response to a large request would take minutes.
     due.lock().unwrap().extend(faults[..4].iter().cloned());
     place.put_file("file", file.path()).await.unwrap();
     assert_eq!(place.get("file").await.unwrap().unwrap().len(), LARGE);
@@ -137,7 +137,8 @@ async fn requests_are_repeated_after_faults_for_a_limited_time() {
     assert_eq!(place.get("never").await.unwrap(), None);
 }
 
-/// Creates a database with one record, and a copy of it from before this record. Returns both, and the checkpoint of the first.
+/// Creates a database with one record, and a copy of it from before this record. Returns both, and the checkpoint of
+/// the first.
 fn two_copies(dir: &Path) -> (Db, Db, String) {
     let db = Db::open(dir.join("data")).unwrap();
     db.create_collection("events", Default::default()).unwrap();

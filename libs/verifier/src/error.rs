@@ -289,12 +289,12 @@ impl Error {
         Error::new(Code::TooLarge, format!("{limit} is limited to {max}, found {found}"))
     }
 
-    /// The same error for another caller. The cause in the operating system stays with the first.
+    /// Clones the error for another caller. Only the original keeps the cause in the operating system.
     pub fn again(&self) -> Self {
         self.reworded(self.detail())
     }
 
-    /// The same error with another sentence. The cause in the operating system stays with the first.
+    /// Clones the error with another detail. Only the original keeps the cause in the operating system.
     pub fn reworded(&self, detail: impl Into<String>) -> Self {
         let Inner { code, reason, detail: _, remarks, bulk_stop, errors, place, source: _ } =
             &*self.0;

@@ -1,11 +1,11 @@
 //! The verifier of BlockDB: all the code that an auditor must trust.
 //!
-//! [`proof`] checks receipts, checkpoints and proofs of completeness, and [`document`] decodes the records in them. The checks
-//! take bytes and return a verdict. They use no clock, thread or network. The only function that reads a file is
-//! [`VerifierKeys::from_file`](proof::VerifierKeys::from_file).
+//! [`proof`] checks receipts, checkpoints and proofs of completeness, and [`document`] decodes the records in them.
+//! The checks take bytes and return a verdict. They use no clock, thread or network. The only function that reads a
+//! file is [`VerifierKeys::from_file`](proof::VerifierKeys::from_file).
 //!
-//! The crate `blockdb` exports these modules under the same names, and the examples use its name. Browsers run the same
-//! code as WebAssembly. Items that the documentation hides are for the engine, and can change at any time.
+//! The crate `blockdb` exports these modules under the same names, and the examples use its name. Browsers run the
+//! same code as WebAssembly. Items that the documentation hides are for the engine, and can change at any time.
 
 mod bugs;
 #[cfg(test)]

@@ -73,7 +73,7 @@ impl Supplier {
 }
 
 impl Login {
-    /// An event of this user, with the fields `more`.
+    /// An event of this user.
     pub fn event(self, at_us: i64, action: &str, is_ok: bool, more: &[(&str, Value)]) -> Entry {
         let client = [("ip", self.ip), ("country", self.country), ("device", self.device)];
         let client: Object = client.into_iter().map(|(name, it)| (name, Value::from(it))).collect();

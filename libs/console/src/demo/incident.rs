@@ -1,5 +1,5 @@
-//! The incident: at night, an attacker guesses the password of an accountant, replaces the account of a supplier, pays,
-//! and restores the account. The newest state of the supplier shows nothing, and its history does.
+//! The incident: at night, an attacker guesses the password of an accountant, replaces the account of a supplier,
+//! pays, and restores the account. The newest state of the supplier shows nothing, and its history does.
 
 use super::company::{Login, Supplier};
 use super::{DAY_US, Entry, HOUR_US, MINUTE_US, SECOND_US};

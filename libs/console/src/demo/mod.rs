@@ -1,5 +1,5 @@
-//! A month of audit events of a made-up company, with one incident to find. All names are invented, and the addresses are
-//! those for documentation (RFC 5737).
+//! A month of audit events of a made-up company, with one incident to find. All names are invented, and the addresses
+//! are those for documentation (RFC 5737).
 //!
 //! The events get their times as commit times, because the database is written with a clock that this module sets. So
 //! earlier moments and the history of a key work as they would after a real month.
@@ -30,8 +30,8 @@ struct Entry {
     document: Document,
 }
 
-/// Creates a database with the collections `events` and `suppliers` in `dir`. The month ends now. Returns the number of
-/// records.
+/// Creates a database with the collections `events` and `suppliers` in `dir`. The month ends now. Returns the number
+/// of records.
 pub fn create(dir: &Path) -> Result<usize> {
     let host = Host::real();
     let now_us = host.clock.wall_us();

@@ -2,14 +2,14 @@
 //!
 //! ```text
 //!   files of the database ──┐
-//!                           ├─▶ Known ──▶ wording ──▶ five facts
+//!                           ├─▶ TrustInputs ──▶ wording ──▶ five protections
 //!   jobs of a server ───────┘
 //! ```
 //!
-//! A database keeps no note of backups, copies and verifications that other processes have made. So such a fact is
-//! `unknown` without a note, and `missing` only if the files show that it has not happened.
+//! A database keeps no record of backups, copies and verifications that other processes have made. So such a
+//! protection is `unknown` without a record, and `missing` only if the files show that it has not happened.
 //!
-//! The reader's browser checks none of this, so the best standing of a fact is "claimed by the server".
+//! The reader's browser checks none of this, so the best status of a protection is "claimed by the server".
 
 mod verifications;
 mod wording;
@@ -21,7 +21,8 @@ use serde::Serialize;
 
 pub use verifications::{Verification, Verifications};
 
-/// The lengths of cosignatures: a time of eight bytes, and a signature with Ed25519 or ML-DSA-44 (C2SP tlog-cosignature).
+/// The lengths of cosignatures: a time of eight bytes, and a signature with Ed25519 or ML-DSA-44 (C2SP
+/// tlog-cosignature).
 const COSIGNATURE_BYTES: [usize; 2] = [8 + 64, 8 + 2420];
 
 /// The facts about one collection.
@@ -72,7 +73,7 @@ pub enum Coverage {
     Missing,
     /// The last attempt has found a problem.
     Failed,
-    /// This process has no note of it.
+    /// This process has no record of it.
     Unknown,
 }
 

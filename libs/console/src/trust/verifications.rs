@@ -27,12 +27,12 @@ impl Verifications {
         self.0.lock().get(&id).cloned()
     }
 
-    /// Notes a pass of the regular verification. Its faults are in the engine's list of damaged files.
+    /// Records a pass of the background verification. Its faults are in the engine's list of damaged files.
     pub fn note(&self, id: CollectionId, mark: Mark) {
         self.0.lock().insert(id, Verification { mark, fault: None });
     }
 
-    /// Notes the collections of `database` in the report of a run that began with their first blocks.
+    /// Records the results for the collections of `database`. The run must have begun with their first blocks.
     pub fn note_report(&self, database: &Database, report: &VerifyReport) {
         if report.interrupted.is_some() {
             return;

@@ -7,7 +7,7 @@ const WITNESS: &str = "[witness]\nwitnesses = [\"URL KEY\"]";
 const PUBLISH: &str = "[publish]\nplace = \"s3://audit/checkpoints\"";
 const BACKUP: &str = "[backup]\nplace = \"s3://backups/shop\"";
 
-/// The five facts.
+/// Describes the five protections of a collection.
 pub(super) fn facts(known: &Known) -> [Fact; 5] {
     [signed(known), witnessed(known), published(known), verified(known), backed_up(known)]
 }
@@ -19,7 +19,7 @@ impl Fact {
         Fact { name, state, is_local, at: None, size: None, detail, command: None, setting: None }
     }
 
-    /// A fact that is complete or partial, with the sentence for each case.
+    /// A protection that is complete or partial, with the sentence for each case.
     fn up_to(name: &'static str, known: &Known, mark: Mark, all: &str, some: &str) -> Fact {
         let (state, detail) =
             if mark.size >= known.size { (Complete, all) } else { (Partial, some) };
@@ -36,7 +36,7 @@ impl Fact {
         Fact { setting: Some(setting), ..self }
     }
 
-    /// Adds what a folder next to the database does not protect against.
+    /// Adds the warning `risk` if the job writes to the file system of the database.
     fn stored_by<T>(self, job: &Job<T>, risk: &str, setting: &'static str) -> Fact {
         match job.is_local {
             true => {

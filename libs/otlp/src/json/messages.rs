@@ -146,8 +146,8 @@ impl Message {
         }
     }
 
-    /// The field with this name. Some senders write `trace_id` for `traceId`. OTLP does not allow this, but ignoring such
-    /// fields would lose their records without an error.
+    /// The field with this name. Some senders write `trace_id` for `traceId`. OTLP does not allow this, but ignoring
+    /// such fields would lose their records without an error.
     pub fn field(self, name: &str) -> Option<&'static Definition> {
         let find =
             |name: &str| self.fields().iter().find(|field| field.0.eq_ignore_ascii_case(name));

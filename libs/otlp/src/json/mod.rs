@@ -1,5 +1,5 @@
-//! Converts a request from JSON to Protobuf while it is parsed, so that both encodings result in the same documents. The rules
-//! are those of OTLP, "JSON Protobuf Encoding".
+//! Converts a request from JSON to Protobuf while it is parsed, so that both encodings result in the same documents.
+//! The rules are those of OTLP, "JSON Protobuf Encoding".
 
 mod messages;
 mod scalars;
@@ -19,7 +19,8 @@ use crate::batch::check_records;
 use crate::limits::DEPTH_MAX;
 use crate::records::INVALID;
 
-/// The length of a message is known only at its end, so it gets a varint of this fixed size. That is enough for 32 GiB.
+/// The length of a message is known only at its end, so it gets a varint of this fixed size. That is enough for 32
+/// GiB.
 const LENGTH_BYTES: usize = 5;
 /// An error of the parser can quote a value of any length.
 const MESSAGE_CHARS_MAX: usize = 300;

@@ -18,7 +18,8 @@ const PADDING: GeneralPurposeConfig =
 const BASE64: [GeneralPurpose; 2] =
     [GeneralPurpose::new(&STANDARD, PADDING), GeneralPurpose::new(&URL_SAFE, PADDING)];
 
-/// Appends the field `number` with the JSON value `json`. Returns `None` and appends nothing if it is not of this `kind`.
+/// Appends the field `number` with the JSON value `json`. Returns `None` and appends nothing if it is not of this
+/// `kind`.
 pub fn put(out: &mut Vec<u8>, number: u32, kind: Kind, json: &str) -> Option<()> {
     let content = content_of(json);
     // Numbers can be written as text.
@@ -66,7 +67,8 @@ fn put_fixed(out: &mut Vec<u8>, number: u32, bytes: &[u8]) {
 pub fn content_of(json: &str) -> Cow<'_, [u8]> {
     match json.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
         Some(text) if !text.contains('\\') => text.as_bytes().into(),
-        // Unlike a string, bytes can contain half of a surrogate pair. JavaScript sends one if it cuts a text in an emoji.
+        // Unlike a string, bytes can contain half of a surrogate pair. JavaScript sends one if it cuts a text in an
+        // emoji.
         Some(_) => match serde_json::Deserializer::from_str(json).deserialize_bytes(Unescaped) {
             Ok(bytes) => bytes.into(),
             Err(_) => json.as_bytes().into(),

@@ -1,4 +1,5 @@
-//! Requests in Protobuf are made with the generated messages of OpenTelemetry, so that the numbers of fields come from there.
+//! Requests in Protobuf are made with the generated messages of OpenTelemetry, so that the numbers of fields come from
+//! there.
 
 mod documents;
 mod refusals;

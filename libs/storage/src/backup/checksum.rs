@@ -1,4 +1,5 @@
-//! The checksum of a list: a last field with the hash of all bytes before it. Earlier versions ignore this field, and write none.
+//! The checksum of a manifest: a last field with the hash of all bytes before it. Earlier versions ignore this field,
+//! and write none.
 
 use bytes::Bytes;
 

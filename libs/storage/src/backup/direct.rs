@@ -1,5 +1,5 @@
-//! A direct backup in a bucket. The engine makes its objects (`core/src/database/backup/direct`). This file gives it the bucket,
-//! and completes each backup with a list, by the same rules as a backup of files.
+//! A direct backup in a bucket. The engine makes its objects (`core/src/database/backup/direct`). This file gives it
+//! the bucket, and completes each backup with a manifest, by the same rules as a backup of files.
 //!
 //! The object `begun` names the progress of an interrupted run. Its parts remain until a run has stored this number.
 
@@ -25,7 +25,7 @@ use crate::{Place, PlaceOptions};
 /// The object with the progress of an interrupted run.
 const BEGUN: &str = "begun";
 
-/// A place for callers that block. It has a runtime of its own.
+/// An object storage for callers that block. It has a runtime of its own.
 #[derive(Debug)]
 pub struct BlockingBucket {
     /// The destination of the backup.
@@ -35,7 +35,7 @@ pub struct BlockingBucket {
     /// The options of `place`. An archive that is copied from is opened with them, but with its own
     /// service and region.
     options: PlaceOptions,
-    /// The place of the archive from which it has last copied, and its address.
+    /// The address and the storage of the archive from which it has last copied. The mutex is held during a copy.
     source: Mutex<Option<(String, Place)>>,
     /// Runs the requests while the caller blocks.
     pub(super) runtime: OwnRuntime,
@@ -46,7 +46,7 @@ pub struct BlockingBucket {
 struct Begun {
     /// The number of the backup that it would have stored.
     number: u64,
-    /// The incarnation of its database.
+    /// The log generation of its database.
     incarnation: u64,
     /// The groups that it has left out.
     lacks: Vec<u32>,
@@ -54,7 +54,7 @@ struct Begun {
 }
 
 impl BlockingBucket {
-    /// Opens the place at `address`. See [`Place::open`].
+    /// Opens the storage at `address`. See [`Place::open`].
     pub fn open(address: &str, options: &PlaceOptions) -> Result<BlockingBucket> {
         let place = Place::open(address, options)?;
         let address = place.to_string();
@@ -63,8 +63,9 @@ impl BlockingBucket {
         Ok(BlockingBucket { place, address, options, source, runtime: OwnRuntime::new()? })
     }
 
-    /// Stores the next direct backup of `database`, without the groups in `without`. Returns its time too, in microseconds since
-    /// 1970. Damaged parts are sent again if they are marked. The errors are those of `BackupManager::send_direct`.
+    /// Stores the next direct backup of `database`, without the groups in `skipped_groups`. Returns its time too, in
+    /// microseconds since 1970. Damaged parts are sent again if they are marked. The errors are those of
+    /// `BackupManager::send_direct`.
     pub fn store(
         &self,
         database: &Database,
@@ -154,7 +155,7 @@ impl BlockingBucket {
             );
             return Err(Error::new(Code::Unavailable, detail));
         }
-        // Store the list, which completes the backup. Then remove the marks of damage and the saved
+        // Store the manifest, which completes the backup. Then remove the marks of damage and the saved
         // progress.
         let list = List {
             format: if has_archived { FORMAT_COPIES } else { FORMAT_DIRECT },
@@ -177,7 +178,7 @@ impl BlockingBucket {
         Ok((BackupReport { may_keep_erased, ..report }, time_us))
     }
 
-    /// Explains the error of a run. Forgets the progress that it has continued, if this can be the cause.
+    /// Explains the error of a run. Deletes the saved progress from which it resumed, if this can be the cause.
     fn give_up(&self, error: Error, is_continued: bool, is_taken_over: bool) -> Error {
         let place = &self.place;
         let code = error.code();

@@ -1,5 +1,5 @@
-//! Fetches the newest backup into a folder. If a server stores the next backup meanwhile, or if the storage fails for some
-//! time, this continues with the newest backup. Parts that the files already have are not received again.
+//! Fetches the newest backup into a folder. If a server stores the next backup meanwhile, or if the storage fails for
+//! some time, this continues with the newest backup. Parts that the files already have are not received again.
 
 use std::collections::{BTreeSet, HashMap};
 use std::fs::{File, OpenOptions};
@@ -28,7 +28,7 @@ struct Received<'a> {
     folder: &'a Path,
     /// The parts that each file contains, in order.
     files: HashMap<String, Vec<Part>>,
-    /// When the last part or the first list was received; `None` before that list.
+    /// When the last part or the first manifest was received; `None` before that manifest.
     last: Option<Instant>,
     /// Whether the files of the collections are left out.
     omits_ledgers: bool,
@@ -41,7 +41,8 @@ pub async fn fetch(place: &Place, folder: &Path) -> Result<()> {
         .await
 }
 
-/// Returns a temporary folder with the keys and states of the newest backup. `None` unless it was sent from a local copy.
+/// Returns a temporary folder with the keys and states of the newest backup. `None` unless it was sent from a local
+/// copy.
 pub(super) async fn fetch_states(place: &Place) -> Result<Option<TempDir>> {
     if newest(place).await?.is_none_or(|(_, list)| list.is_direct()) {
         return Ok(None);
@@ -55,15 +56,15 @@ pub(super) async fn fetch_states(place: &Place) -> Result<Option<TempDir>> {
     Ok(Some(temporary))
 }
 
-/// Changes the local copy in `folder` into the newest backup, whose list is `list`. Only the parts from the first difference
-/// of each file on are received.
+/// Changes the local copy in `folder` into the newest backup, whose manifest is `manifest`. Only the parts from the
+/// first difference of each file on are received.
 pub async fn reset(place: &Place, list: List, folder: &Path) -> Result<()> {
     let root = folder.to_owned();
     let files = blocking(move || keep_matching(&root, list)).await?;
     Received { folder, files, last: None, omits_ledgers: false }.complete(place).await
 }
 
-/// Cuts each file in `folder` at the first part that differs from `list`. Returns the parts that remain.
+/// Cuts each file in `folder` at the first part that differs from `manifest`. Returns the parts that remain.
 fn keep_matching(folder: &Path, list: List) -> Result<HashMap<String, Vec<Part>>> {
     let mut listed: HashMap<_, _> = list.files.into_iter().map(|it| (it.path, it.parts)).collect();
     let kept = sums::files(folder)?.into_iter().map(|file| {
@@ -81,7 +82,7 @@ impl Received<'_> {
     async fn complete(mut self, place: &Place) -> Result<()> {
         loop {
             let Err(error) = self.update(place).await else { return Ok(()) };
-            // Before the first list, the address or the network may be wrong.
+            // Before the first manifest, the address or the network may be wrong.
             let can_continue = self.last.is_some_and(|last| last.elapsed() < PATIENCE);
             if error.code() != Code::Unavailable || !can_continue {
                 return Err(error);
@@ -99,7 +100,7 @@ impl Received<'_> {
         let mut files = list.files;
         files.retain(|file| !(self.omits_ledgers && file.path.starts_with("collections/")));
         self.last.get_or_insert_with(Instant::now);
-        // The list may have been changed by others, and must not name files elsewhere.
+        // The manifest may have been changed by others, and must not name files elsewhere.
         let is_inside = |path: &str| {
             let mut parts = Path::new(path).components();
             !path.is_empty() && parts.all(|it| matches!(it, Component::Normal(_)))
@@ -162,7 +163,7 @@ impl Received<'_> {
 /// Returns the content of a part of the backup `number`. Fails with `unavailable` if a new backup has deleted it.
 pub(super) async fn receive(place: &Place, number: u64, part: &Part) -> Result<Bytes> {
     let Some(bytes) = place.get(&part.object).await? else {
-        // A backup deletes parts after its list is stored.
+        // A backup deletes parts after its manifest is stored.
         return Err(match lists(place).await?.last() == Some(&number) {
             true => damaged(place, &part.object, "the part is missing"),
             false => changed(place),

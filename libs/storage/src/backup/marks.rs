@@ -1,5 +1,5 @@
-//! The marks of damage in a bucket: the empty object `damaged/<name>` for each damaged object. The next backup treats a marked part as
-//! missing, and so sends it again. The damaged one stays until a list without it is stored.
+//! The marks of damage in a bucket: the empty object `damaged/<name>` for each damaged object. The next backup treats
+//! a marked part as missing, and so sends it again. The damaged one stays until a manifest without it is stored.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use crate::Place;
 
 const FOLDER: &str = "damaged/";
 
-/// Whether the backup in `place` has marked damage.
+/// Whether the backup in `storage` has marked damage.
 pub async fn has_marks(place: &Place) -> Result<bool> {
     Ok(!place.list(FOLDER).await?.is_empty())
 }
@@ -28,7 +28,7 @@ pub(super) async fn confirmed(place: &Place) -> Result<BTreeSet<String>> {
     let mut damaged = BTreeSet::new();
     for mark in place.list(FOLDER).await? {
         let name = mark.name.strip_prefix(FOLDER).unwrap_or(&mark.name);
-        // Lists and copies from the archive are not named by their hashes. Replacing them loses nothing.
+        // Manifests and copies from the archive are not named by their hashes. Replacing them loses nothing.
         if place.get(name).await?.is_some_and(|content| name.ends_with(&sha256(&content))) {
             place.delete(&mark.name).await?;
         } else {
@@ -38,7 +38,7 @@ pub(super) async fn confirmed(place: &Place) -> Result<BTreeSet<String>> {
     Ok(damaged)
 }
 
-/// Removes the marks of the `damaged` objects that the newest backup has not `used`.
+/// Removes the marks of the `damaged` objects that the newest backup has not `used_parts`.
 pub(super) async fn remove(
     place: &Place,
     damaged: &BTreeSet<String>,

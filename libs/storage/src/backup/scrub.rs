@@ -1,4 +1,5 @@
-//! Scrubs a backup in a bucket: reads its objects, and marks the damaged ones. `core/src/database/backup/scrub` has the terms.
+//! Scrubs a backup in a bucket: reads its objects, and marks the damaged ones. `core/src/database/backup/scrub` has
+//! the terms.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -15,12 +16,14 @@ use crate::{Place, PlaceOptions, folder_of};
 /// How often a verification continues with a newer backup.
 const BACKUPS_MAX: usize = 1000;
 
-/// Lists the states of the backup at `backup`, and reads and hashes all its data. `backup` is the path of a folder, `file:///path`,
-/// or `s3://bucket/prefix`. `database` has the master key. It blocks until all is read, and backups can run meanwhile.
-/// If a restore has replaced the database of `backup`, this reads the [next backup](crate::successor).
+/// Lists the states of the backup at `backup`, and reads and hashes all its data. `backup` is the path of a folder,
+/// `file:///path`, or `s3://bucket/prefix`. `database` has the master key. It blocks until all is read, and backups
+/// can run meanwhile. If a restore has replaced the database of `backup`, this reads the [next
+/// backup](crate::successor).
 ///
-/// Damage is returned in the report. It is also marked in the destination, so that the next backup repairs it. The errors are those of
-/// [`Options::verify_backup`], `unavailable` if the bucket cannot be reached, and `permission_denied` if it refuses a request.
+/// Damage is returned in the report. It is also marked in the destination, so that the next backup repairs it. The
+/// errors are those of [`Options::verify_backup`], `unavailable` if the bucket cannot be reached, and
+/// `permission_denied` if it refuses a request.
 ///
 /// ```no_run
 /// use blockdb_storage::{PlaceOptions, options, verify_backup};
@@ -47,7 +50,8 @@ pub fn verify_backup(
 }
 
 impl BlockingBucket {
-    /// Reads a slice of the newest backup, and marks its damage. The slice ends early if a newer backup replaces this one.
+    /// Reads a slice of the newest backup, and marks its damage. The slice ends early if a newer backup replaces this
+    /// one.
     pub fn scrub(&self, scrubber: &Scrubber, slice: &ScrubSlice) -> Result<Scrubbed> {
         let place = &self.place;
         let mut scrubbed = Scrubbed::default();
@@ -75,7 +79,7 @@ impl BlockingBucket {
         Ok(scrubbed)
     }
 
-    /// [`verify_backup`] for this place.
+    /// [`verify_backup`] for this storage.
     pub fn verify(&self, scrubber: &Scrubber) -> Result<VerifiedBackup> {
         // A wrong master key is refused before the long part.
         let mut report = self.states_of_files(scrubber)?;

@@ -4,8 +4,8 @@
 //!   check: the copy is as it was left ─▶ the engine extends it ─▶ update: hashes of changed files ─▶ parts are sent
 //! ```
 //!
-//! The engine verifies only the blocks that it adds. All other bytes must have the hashes of the last backup before a new hash
-//! is computed over them. Large files that do not change are not read, and their parts in the bucket remain.
+//! The engine verifies only the blocks that it adds. All other bytes must have the hashes of the last backup before a
+//! new hash is computed over them. Large files that do not change are not read, and their parts in the bucket remain.
 #![allow(clippy::disallowed_methods, reason = "a backup folder, whose files are sent as they are")]
 
 use std::collections::BTreeMap;
@@ -61,7 +61,7 @@ impl From<&Part> for Sum {
 }
 
 impl Sums {
-    /// The content of the backup with this list.
+    /// The content of the backup with this manifest.
     pub fn of(list: &List) -> Sums {
         let files = list.files.iter().map(|file| {
             let parts = file.parts.iter().map(Sum::from).collect();
@@ -96,8 +96,8 @@ impl Sums {
         Ok(Some(self))
     }
 
-    /// Returns the hashes of `folder` after the engine has extended it. `None` if a file that [`Sums::check`] has not read no
-    /// longer begins with its earlier content. The cause can be an erasure, or damage.
+    /// Returns the hashes of `folder` after the engine has extended it. `None` if a file that [`Sums::check`] has not
+    /// read no longer begins with its earlier content. The cause can be an erasure, or damage.
     pub fn update(mut self, folder: &Path) -> Result<Option<Sums>> {
         let mut next = Sums::default();
         for file in files(folder)? {

@@ -1,7 +1,8 @@
-//! The folder into which a backup is fetched from a bucket. It is next to the new database, because it needs as much space.
+//! The folder into which a backup is fetched from a bucket. It is next to the new database, because it needs as much
+//! space.
 //!
-//! Its files contain documents, and no erasure reaches them. So each restore removes the folders that interrupted ones have
-//! left. A lock shows which folders are in use.
+//! Its files contain documents, and no erasure reaches them. So each restore removes the folders that interrupted ones
+//! have left. A lock shows which folders are in use.
 #![allow(clippy::disallowed_methods, reason = "these are not files of a database")]
 
 use std::ffi::OsString;

@@ -104,27 +104,27 @@ impl Drop for Moto {
 pub enum Fault {
     /// The connection is closed before the server gets the request.
     Lost,
-    /// The server gets the request, but its answer is lost.
+    /// The server gets the request, but its response is lost.
     Unanswered,
-    /// The connection is closed in the middle of the answer, or before an empty one.
+    /// The connection is closed in the middle of the response, or before an empty one.
     Partial,
     Status(u16),
-    /// The client gets the answer of Amazon for a bucket in this other region.
+    /// The client gets the response of Amazon for a bucket in this other region.
     OtherRegion(&'static str),
     /// The server does not get the request, and the client gets this status and content.
     Answer(u16, String),
-    /// The answer arrives later by this time.
+    /// The response arrives later by this time.
     Late(Duration),
-    /// The client gets no answer. The receiver is notified when the server has carried out the request, or at once if it never
-    /// gets it.
+    /// The client gets no response. The receiver is notified when the server has carried out the request, or at once
+    /// if it never gets it.
     Held {
         is_carried_out: bool,
         held: Sender<()>,
     },
 }
 
-/// Starts a proxy for `target` on a loopback port. `decide` returns the fault of each request. Requests keep their `Host`,
-/// which is signed.
+/// Starts a proxy for `target` on a loopback port. `decide` returns the fault of each request. Requests keep their
+/// `Host`, which is signed.
 pub async fn proxy(
     target: &str,
     decide: impl Fn(&Request<Incoming>) -> Option<Fault> + Send + Sync + 'static,
@@ -145,7 +145,7 @@ pub async fn proxy(
             });
             let connection =
                 server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service);
-            // It ends with an error whenever an answer is lost.
+            // It ends with an error whenever a response is lost.
             tokio::spawn(async move { drop(connection.await) });
         }
     });
@@ -154,7 +154,7 @@ pub async fn proxy(
 
 type Content = UnsyncBoxBody<Bytes, Error>;
 
-/// An error closes the connection without an answer.
+/// An error closes the connection without a response.
 async fn answer(
     request: Request<Incoming>,
     fault: Option<Fault>,

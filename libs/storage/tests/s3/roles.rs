@@ -1,5 +1,5 @@
-//! Roles of AWS, with a mock on a loopback port that issues credentials and plays the bucket. A test cannot change its own
-//! environment, so it runs itself again with the variables of each role.
+//! Roles of AWS, with a mock on a loopback port that issues credentials and plays the bucket. A test cannot change its
+//! own environment, so it runs itself again with the variables of each role.
 
 use std::env;
 use std::process::Command;
@@ -92,8 +92,8 @@ async fn use_bucket() -> Result<()> {
     place.copy_from(&place, "a", "b").await.map(drop)
 }
 
-/// Runs [`use_bucket`] with these variables. `URL` in a value means the mock, and `FILE` a file with `token`. Returns the
-/// mock, and the output of the run.
+/// Runs [`use_bucket`] with these variables. `URL` in a value means the mock, and `FILE` a file with `token`. Returns
+/// the mock, and the output of the run.
 async fn run(variables: &[(&str, &str)], token: &str) -> (Mock, String) {
     let mock = Arc::<Mutex<Mock>>::default();
     let answering = mock.clone();

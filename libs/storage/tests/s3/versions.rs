@@ -1,4 +1,4 @@
-//! Deleting all versions of an object, and the other requests of an archive: folders, remains and copies.
+//! Deleting all versions of an object, and the other requests of an archive: folders, leftovers and copies.
 
 use blockdb::Code;
 use blockdb_storage::backup::may_keep_deleted;
@@ -140,7 +140,7 @@ async fn an_object_is_copied_within_its_service_or_not_at_all() {
         let [source, target] = places(&through(&moto, decide).await);
         target.copy_from(&source, name, "x").await
     };
-    // A service that ignores the header of the copy answers as for an empty object.
+    // A service that ignores the header of the copy responds as for an empty object.
     for fault in [error(403, "AccessDenied"), Fault::Status(501), Fault::Status(200)] {
         assert!(!copy_with(fault).await.unwrap());
     }

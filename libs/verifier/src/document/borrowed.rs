@@ -44,14 +44,14 @@ impl<'a> DocumentRef<'a> {
         decode::text(self.0, path)
     }
 
-    /// Passes all texts at any depth, and optionally the digits of all numbers, to `is_found` until it returns true. The
-    /// names of fields are not texts.
+    /// Passes all texts at any depth, and optionally the digits of all numbers, to `is_match` until it returns true.
+    /// The names of fields are not texts.
     #[doc(hidden)]
     pub fn any_text(&self, numbers: bool, mut is_found: impl FnMut(&str) -> bool) -> Result<bool> {
         decode::any_text(&mut { self.0 }, 1, numbers, &mut is_found)
     }
 
-    /// Sets each of `values` to the top-level field with the name at the same place, or to null. `names` must be in
+    /// Sets each of `values` to the top-level field with the name at the same index, or to null. `names` must be in
     /// canonical order, and as many as `values`.
     #[doc(hidden)]
     pub fn read_named(&self, names: &[String], values: &mut [Value]) -> Result<()> {

@@ -44,8 +44,8 @@ pub(super) fn decode_fields(mut rest: &[u8], is_wanted: impl Fn(&[u8]) -> bool) 
     Ok(object)
 }
 
-/// Sets each of `values` to the top-level field with the name at the same place, or to null. `names` are in canonical order,
-/// so one walk finds all. A text reuses the memory of the text that it replaces.
+/// Sets each of `values` to the top-level field with the name at the same index, or to null. `names` are in canonical
+/// order, so one walk finds all. A text reuses the memory of the text that it replaces.
 pub(super) fn read_named(mut rest: &[u8], names: &[String], values: &mut [Value]) -> Result<()> {
     let (MAP, count) = take_head(&mut rest).map_err(cut_off)? else { return Err(cut_off(CutOff)) };
     let mut next = 0;
@@ -93,7 +93,8 @@ pub(super) fn get(bytes: &[u8], path: &str) -> Result<Option<Value>> {
     read_value(&mut Decoder::new(value), depth).map(Some).map_err(corrupt)
 }
 
-/// The values at the end of `route` in an object at nesting level `depth`; `None` if all are null. Nothing else is decoded.
+/// The values at the end of `route` in an object at nesting level `depth`; `None` if all are null. Nothing else is
+/// decoded.
 #[inline]
 pub(super) fn reach(
     bytes: &[u8],
@@ -153,7 +154,7 @@ pub(super) fn text<'b>(bytes: &'b [u8], path: &str) -> Result<Option<&'b str>> {
     text.transpose().map_err(not_utf8)
 }
 
-/// Takes one value at nesting level `depth`, and passes its texts to `is_found` until it returns true.
+/// Takes one value at nesting level `depth`, and passes its texts to `is_match` until it returns true.
 pub(super) fn any_text(
     rest: &mut &[u8],
     depth: usize,
@@ -233,11 +234,12 @@ fn find<'b>(bytes: &'b [u8], path: &str) -> Result<Option<(&'b [u8], usize)>, Cu
     }
 }
 
-/// Searches the object at the start of `rest`, which has the nesting level `depth`. Calls `visit` for the values at the
-/// end of `route` and for the arrays on the way, until it returns something.
+/// Searches the object at the start of `rest`, which has the nesting level `depth`. Calls `visit` for the values at
+/// the end of `route` and for the arrays on the way, until it returns something.
 ///
-/// Queries call this for every record, so names are compared as bytes, and skipped values are not checked. Fields are in
-/// canonical order, so shorter names come first, and the search stops at the first name that is greater than the route.
+/// Queries call this for every record, so names are compared as bytes, and skipped values are not checked. Fields are
+/// in canonical order, so shorter names come first, and the search stops at the first name that is greater than the
+/// route.
 #[inline]
 fn search<'b, 'p, T>(
     mut rest: &'b [u8],

@@ -1,4 +1,5 @@
-//! Encodes many documents that have the same field names, such as the rows of a table. The names are sorted and encoded once.
+//! Encodes many documents that have the same field names, such as the rows of a table. The names are sorted and
+//! encoded once.
 
 use super::encode::{encode_value, head_bytes, put_map_head, put_text};
 use super::{Document, Value, check_field_name, compare_names};
@@ -31,8 +32,8 @@ struct EncodedName {
 }
 
 impl FlatWriter {
-    /// A field's place is its position in `names`. Places without a name are left out. Returns `None` if a name is reserved
-    /// or repeated.
+    /// A field is identified by its index in `names`. Entries without a name are skipped. Returns `None` if a name is
+    /// reserved or repeated.
     pub fn new(names: &[Option<&str>]) -> Option<Self> {
         let mut places: Vec<usize> = (0..names.len()).filter(|at| names[*at].is_some()).collect();
         let name = |place: usize| names[place].unwrap_or_default();
@@ -49,7 +50,7 @@ impl FlatWriter {
         Some(FlatWriter { names: places.into_iter().map(encode).collect(), fields: Vec::new() })
     }
 
-    /// Encodes the values that `value_at` returns for the places. Returns `None` if `value_at` does, or if
+    /// Encodes the values that `value_at` returns for the indexes. Returns `None` if `value_at` does, or if
     /// [`Document::from_value`] would refuse the values.
     pub fn write<'a>(
         &mut self,

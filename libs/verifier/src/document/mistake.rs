@@ -161,7 +161,8 @@ fn is_word(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'+' | b'-' | b'.' | b'$')
 }
 
-/// The advice for a number or a name without quotes. `Ok(None)` if it is valid, and `Err` if it is not a common mistake.
+/// The advice for a number or a name without quotes. `Ok(None)` if it is valid, and `Err` if it is not a common
+/// mistake.
 fn word_advice(word: &[u8]) -> Result<Option<&'static str>, ()> {
     if serde_json::from_slice::<IgnoredAny>(word).is_ok() {
         return Ok(None);

@@ -17,7 +17,8 @@
 //! - **Limits.** A document has at most [`DOCUMENT_BYTES_MAX`] bytes and [`DOCUMENT_DEPTH_MAX`]
 //!   levels of arrays and objects, including the document itself. No decoder recurses deeper.
 //!
-//! This module uses no files or threads, and only `Timestamp::now` reads a clock. `docs/internals/format/document.md` describes every byte.
+//! This module uses no files or threads, and only `Timestamp::now` reads a clock. `docs/internals/format/document.md`
+//! describes every byte.
 
 mod borrowed;
 mod canonical;

@@ -1,11 +1,12 @@
 //! The spelling of paths, and the field names that a path can mean.
 //!
-//! A dot separates two names, or is a part of one. The readings of a path are tried in this order:
+//! A dot separates two names, or is a part of one. The interpretations of a path are tried in this order:
 //!
 //! 1. The text as it is written. Shorter names come first, so the first reading has no dot in any name.
 //! 2. If a backslash protects a character: the text without such backslashes. A protected dot is always a part of a name.
 //!
-//! The names of a document decide which readings are followed, so a search visits each field at most once per route.
+//! The names of a document decide which interpretations are followed, so a search visits each field at most once per
+//! route.
 
 /// The characters that a backslash protects. Before any other character, a backslash is a part of the name.
 pub(crate) const PROTECTED: [char; 6] = ['.', '$', '\\', ',', '-', ' '];

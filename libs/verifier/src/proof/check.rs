@@ -54,8 +54,8 @@ pub struct Verdict {
     pub origin: String,
     /// The collection, which is the last part of the origin. Compare it with the requested one.
     pub collection: String,
-    /// The key of the record. Compare it with the requested one. It is empty if only the body contains the key, as in a
-    /// collection with personal keys, and the receipt has no body.
+    /// The key of the record. Compare it with the requested one. It is empty if only the body contains the key, as in
+    /// a collection with personal keys, and the receipt has no body.
     pub key: String,
     /// The fields of the leaf: sequence number, revision, time, schema, transaction, actor,
     /// commitment.
@@ -208,8 +208,8 @@ pub(super) fn check_origin(checkpoint: &Checkpoint, options: CheckOptions<'_>) -
     }
 }
 
-/// Missing signatures are not evidence against the log, because witnesses sign a new record some seconds later. This is
-/// checked last, so that it hides no invalid part.
+/// Missing signatures are not evidence against the log, because witnesses sign a new record some seconds later. This
+/// is checked last, so that it hides no invalid part.
 pub(super) fn check_witnesses(verified: &VerifiedCheckpoint, required: usize) -> Result<()> {
     let found = verified.witnesses().len();
     if found >= required {
@@ -252,8 +252,8 @@ fn expect_key(key: &str, options: CheckOptions<'_>) -> Result<()> {
     }
 }
 
-/// The key of the record, from the leaf or from the body, which were checked. It is empty if only a body that the receipt
-/// does not have contains the key.
+/// The key of the record, from the leaf or from the body, which were checked. It is empty if only a body that the
+/// receipt does not have contains the key.
 fn disclosed_key<'a>(
     leaf: &'a LeafRef<'_>,
     receipt: &'a Receipt,

@@ -255,7 +255,7 @@ pub struct ConsistencyProof {
     pub path: Vec<Hash>,
 }
 
-/// Compares the checkpoint `shown` with the one `held`. Two roots for one size are a fork. An invalid
+/// Compares the checkpoint `presented` with the one `held`. Two roots for one size are a fork. An invalid
 /// proof between two sizes is a fork or a rollback. A missing proof, or one for another checkpoint, is
 /// also refused, but is not evidence against the log.
 pub fn compare(

@@ -60,8 +60,8 @@ pub struct CoseHeaders {
 pub struct CoseClaims {
     /// BlockDB writes the origin of the log.
     pub issuer: String,
-    /// BlockDB writes the key of the record. For a consistency proof, and for a record whose leaf has no key, it writes
-    /// the origin.
+    /// BlockDB writes the key of the record. For a consistency proof, and for a record whose leaf has no key, it
+    /// writes the origin.
     pub subject: String,
 }
 

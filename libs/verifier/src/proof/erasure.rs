@@ -1,13 +1,13 @@
-//! The body of an erasure leaf. It names the records whose documents were removed, and the reason. The leaf itself has the
-//! time and the user. So everybody can check that a missing document was erased by order, and when, although nothing is
-//! left of its content.
+//! The body of an erasure leaf. It names the records whose documents were removed, and the reason. The leaf itself has
+//! the time and the user. So a verifier can check that a missing document was erased deliberately, and when, although
+//! nothing is left of its content.
 
 use super::positions::{Positions, Run};
 use super::violation;
 use crate::document::{Document, Object, Value};
 use crate::error::Result;
 
-/// An order to erase records, as a leaf in the log of their collection.
+/// The erasure of records, as a leaf in the log of their collection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Erasure {
     /// The records. A run may contain headers of blocks, which are not affected, but no other leaves.
@@ -105,8 +105,8 @@ impl Erasures {
         self.positions.contains(seq)
     }
 
-    /// Notes a new revision of a key. Its previous revision is at `prev_seq`. If that one is erased, the key has a readable
-    /// revision again.
+    /// Notes a new revision of a key. Its previous revision is at `prev_seq`. If that one is erased, the key has a
+    /// readable revision again.
     pub fn note_revision(&mut self, prev_seq: u64) {
         if self.contains(prev_seq) {
             self.keys = self.keys.saturating_sub(1);

@@ -34,7 +34,7 @@ impl Frontier {
         self.push_with(leaf_hash, |_, _, _| ());
     }
 
-    /// Like [`Frontier::push`]. Also passes every completed inner node to `completed`, lowest
+    /// Like [`Frontier::push`]. Also passes every completed inner node to `on_node`, lowest
     /// first, as (level, index, hash). Tiles are built from these hashes.
     pub fn push_with(&mut self, leaf_hash: Hash, mut completed: impl FnMut(u8, u64, &Hash)) {
         let mut hash = leaf_hash;
@@ -53,7 +53,7 @@ impl Frontier {
         self.extend_with(leaf_hashes, |_, _, _| ());
     }
 
-    /// Like [`Frontier::extend`]. Also passes all completed inner nodes to `completed`, lowest
+    /// Like [`Frontier::extend`]. Also passes all completed inner nodes to `on_node`, lowest
     /// level first, as (level, index of the first, hashes).
     pub fn extend_with(
         &mut self,

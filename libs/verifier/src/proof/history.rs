@@ -1,9 +1,9 @@
-//! A name has one history. A restore, or a new collection with the name of a dropped one, begins another log. Its origin
-//! is that of the first log, with `~` and a higher number. A restored log has the same leaves up to the restored state.
-//! So an ordinary consistency proof shows whether a later log contains a checkpoint of an earlier one.
+//! A name has one history. A restore, or a new collection with the name of a dropped one, begins another log. Its
+//! origin is that of the first log, with `~` and a higher number. A restored log has the same leaves up to the
+//! restored state. So an ordinary consistency proof shows whether a later log contains a checkpoint of an earlier one.
 //!
-//! A later log that does not contain it is a second history. Only the owner of the verifier keys can accept that, with a
-//! line in their file ([`Acceptance`]).
+//! A later log that does not contain it is a second history. Only the owner of the verifier keys can accept that, with
+//! a line in their file ([`Acceptance`]).
 
 use std::fmt;
 
@@ -62,8 +62,9 @@ impl fmt::Display for LogName<'_> {
     }
 }
 
-/// A line `accept ORIGIN` of a file of verifier keys: this log need not continue the earlier ones of its name, and these
-/// have ended. With `instead of ORIGIN` at its end, it also replaces that later log, which is refused from then on.
+/// A line `accept ORIGIN` of a file of verifier keys: this log need not continue the earlier ones of its name, and
+/// these have ended. With `instead of ORIGIN` at its end, it also replaces that later log, which is refused from then
+/// on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Acceptance {
     origin: String,
@@ -119,7 +120,7 @@ impl Acceptance {
         (self.is_about(log) && number > log.number).then_some(LogName { number, ..log })
     }
 
-    /// Whether `log` was given up for an earlier one.
+    /// Whether `log` was abandoned in favour of an earlier one.
     pub(super) fn gives_up(&self, log: LogName<'_>) -> bool {
         let later = self.instead_of.as_deref().map(LogName::of);
         later.is_some_and(|later| later.number == log.number && self.is_about(log))

@@ -1,5 +1,6 @@
-//! One proof for several leaves of a tree. The tree is walked from left to right, and each largest subtree without one of
-//! these leaves takes the next hash of the proof. For one leaf these are the hashes of its inclusion path, in another order.
+//! One proof for several leaves of a tree. The tree is walked from left to right, and each largest subtree without one
+//! of these leaves takes the next hash of the proof. For one leaf these are the hashes of its inclusion path, in
+//! another order.
 
 use super::source::{left_leaves, range_root};
 use super::{Hash, HashSource, hash_node, violation};
@@ -21,8 +22,9 @@ pub fn multi_path(source: &impl HashSource, positions: &[u64], size: u64) -> Res
     Ok(path)
 }
 
-/// The root that results from `leaves`, each a position and a hash, and from `path`, in a tree of `size` leaves. Also returns the
-/// root of the tree that ends with the first of them. The caller must compare the first result with the true root.
+/// The root that results from `leaves`, each a position and a hash, and from `path`, in a tree of `size` leaves. Also
+/// returns the root of the tree that ends with the first of them. The caller must compare the first result with the
+/// true root.
 pub fn multi_root(leaves: &[(u64, Hash)], size: u64, path: &[Hash]) -> Result<(Hash, Hash)> {
     let ascends = leaves.is_sorted_by(|a, b| a.0 < b.0);
     let Some(((first, _), (last, _))) = leaves.first().zip(leaves.last()) else {
@@ -48,7 +50,8 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    /// Each call at least halves the number of leaves or the largest power of two in it, so the recursion has at most 64 levels.
+    /// Each call at least halves the number of leaves or the largest power of two in it, so the recursion has at most
+    /// 64 levels.
     fn subtree(
         &mut self,
         start: u64,

@@ -93,7 +93,7 @@ impl Note {
         Ok(())
     }
 
-    /// Returns the same text with only the valid signatures of `keys`, and the places of these keys in the list.
+    /// Returns the same text with only the valid signatures of `keys`, and the indexes of these keys in the list.
     /// Errors are those of [`Note::signers`].
     pub fn signed_by(&self, keys: &[VerifierKey]) -> Result<(Note, Vec<usize>)> {
         let places: Vec<usize> = self.signers(keys)?.iter().map(|signer| signer.key).collect();

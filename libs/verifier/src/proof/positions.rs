@@ -1,5 +1,5 @@
-//! A set of positions in a log, stored as runs of neighbours. A run needs sixteen bytes, so the set of all records that
-//! are older than a year is as small as a single position.
+//! A set of positions in a log, stored as runs of neighbours. A run needs sixteen bytes, so the set of all records
+//! that are older than a year is as small as a single position.
 
 /// Positions from the first to the last one, both included.
 pub type Run = (u64, u64);
@@ -112,7 +112,8 @@ impl Positions {
         }
     }
 
-    /// Adds runs between the own ones, in one pass. Each erasure of a log does this with all earlier ones.
+    /// Merges the runs of `other` with the existing ones, in one pass. Each erasure of a log is merged with all
+    /// earlier ones.
     fn merge(&mut self, other: &Positions) {
         let own = std::mem::take(&mut self.runs);
         self.runs.reserve(own.len() + other.runs.len());

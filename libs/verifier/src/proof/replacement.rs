@@ -1,8 +1,8 @@
-//! What a receipt of a later log says about the earlier log of its name. The statement is a signature line of the receipt's
-//! checkpoint, so verifiers that do not know it ignore it (C2SP signed-note).
+//! What a receipt of a later log says about the earlier log of its name. The statement is a signature line of the
+//! receipt's checkpoint, so verifiers that do not know it ignore it (C2SP signed-note).
 //!
-//! A restored log proves its statement with the leaf that the restore has added. A log that began empty has nothing to prove:
-//! it claims no earlier leaves.
+//! A restored log proves its statement with the leaf that the restore has added. A log that began empty has nothing to
+//! prove: it claims no earlier leaves.
 
 use std::fmt;
 

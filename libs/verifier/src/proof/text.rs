@@ -22,7 +22,8 @@ pub(super) fn from_base64(text: &str, what: &str) -> Result<Vec<u8>> {
     STANDARD.decode(text).map_err(|error| violation(format!("{what} is not base64: {error}")))
 }
 
-/// Counts the bytes of base64 whose last character may have bits set that belong to no byte, as some programs write it.
+/// Counts the bytes of base64 whose last character may have bits set that belong to no byte, as some programs write
+/// it.
 pub(super) fn count_base64(text: &str) -> Option<usize> {
     const LENIENT: GeneralPurpose = GeneralPurpose::new(
         &alphabet::STANDARD,

@@ -1,8 +1,10 @@
-//! Time stamps of RFC 3161 in checkpoints. A time stamp is a signature line under the name of the authority. Its signature
-//! is the token for the text of the checkpoint. Readers that do not know such lines ignore them (C2SP signed-note).
+//! Time stamps of RFC 3161 in checkpoints. A time stamp is a signature line under the name of the authority. Its
+//! signature is the token for the text of the checkpoint. Readers that do not know such lines ignore them (C2SP
+//! signed-note).
 //!
-//! A receipt can also have a line with the time stamp of an earlier checkpoint ([`EarlierStamp`]). So its own checkpoint can be a
-//! recent one, with the signatures of today's keys and witnesses, and it still proves the first time.
+//! A receipt can also have a line with the time stamp of an earlier checkpoint ([`EarlierStamp`]). So its own
+//! checkpoint can be a recent one, with the signatures of today's keys and witnesses, and it still proves the first
+//! time.
 
 use sha2::{Digest, Sha256};
 
@@ -44,8 +46,8 @@ pub struct EarlierStamp {
 }
 
 impl EarlierStamp {
-    /// Encodes it as a signature line: the length of the text in 16 bits, the text, the number of hashes in 8 bits, the hashes,
-    /// and the token.
+    /// Encodes it as a signature line: the length of the text in 16 bits, the text, the number of hashes in 8 bits,
+    /// the hashes, and the token.
     pub fn to_line(&self) -> Result<NoteSignature> {
         check_name(&self.authority)?;
         let too_long = |_| Error::invalid("the stamped checkpoint or its proof is too long");
@@ -59,7 +61,8 @@ impl EarlierStamp {
         Ok(NoteSignature { name: self.authority.clone(), key_id, signature })
     }
 
-    /// Decodes a signature line. Returns `None` for a line of another type, and `integrity_violation` for a malformed one.
+    /// Decodes a signature line. Returns `None` for a line of another type, and `integrity_violation` for a malformed
+    /// one.
     pub fn of_line(line: &NoteSignature) -> Result<Option<Self>> {
         if line.key_id != key_id(&line.name, EARLIER_TYPE) {
             return Ok(None);
@@ -79,8 +82,8 @@ impl EarlierStamp {
         decode().map(Some).ok_or_else(|| violation("invalid time stamp: its line is malformed"))
     }
 
-    /// Checks that the stamped checkpoint contains the leaf `index` of the checkpoint `shown`. The caller must verify the token
-    /// for [`EarlierStamp::text`].
+    /// Checks that the stamped checkpoint contains the leaf `index` of the checkpoint `presented`. The caller must
+    /// verify the token for [`EarlierStamp::text`].
     pub fn check_contains(&self, shown: &Checkpoint, index: u64) -> Result<()> {
         let stamped = Checkpoint::parse_text(&self.text)?;
         let (old, new) =

@@ -1,5 +1,5 @@
 //! The protocol between logs and witnesses, C2SP tlog-witness v1.0.0: the request `add-checkpoint`, the decision of a
-//! witness, and its answer.
+//! witness, and its response.
 //!
 //! ```text
 //!   log ── old size, consistency path, signed checkpoint ──▶ witness: is it signed, and does it continue the last one?
@@ -19,7 +19,7 @@ use crate::limits::NOTE_BYTES_MAX;
 
 /// The resource of the request, below the submission prefix of a witness.
 pub const ADD_CHECKPOINT: &str = "add-checkpoint";
-/// The media type of an answer with the size of the last cosigned checkpoint.
+/// The media type of a response with the size of the last cosigned checkpoint.
 pub const SIZE_MEDIA_TYPE: &str = "text/x.tlog.size";
 /// The longest request: the longest path, the line with the old size, and the longest note.
 pub const REQUEST_BYTES_MAX: usize = PATH_HASHES_MAX * 45 + 26 + NOTE_BYTES_MAX;
@@ -105,7 +105,7 @@ impl Refusal {
         }
     }
 
-    /// The media type of the answer.
+    /// The media type of the response.
     pub fn media_type(&self) -> &'static str {
         match self {
             Refusal::OtherSize(_) => SIZE_MEDIA_TYPE,
@@ -115,7 +115,7 @@ impl Refusal {
 }
 
 impl fmt::Display for Refusal {
-    /// Writes the body of the answer.
+    /// Writes the body of the response.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Refusal::OtherSize(size) => writeln!(f, "{size}"),
@@ -190,8 +190,8 @@ impl Submission {
     }
 }
 
-/// Reads the answer of a witness with the status 200: signature lines. Returns the valid cosignature of `witness` for
-/// the checkpoint with the text `text`. Signatures of other keys are ignored.
+/// Reads the response of a witness with the status 200: signature lines. Returns the valid cosignature of `witness`
+/// for the checkpoint with the text `text`. Signatures of other keys are ignored.
 pub fn cosignature_in(answer: &str, text: &str, witness: &VerifierKey) -> Result<NoteSignature> {
     let note = Note::parse(&format!("{text}\n{answer}"))?;
     let signers = note.signers(std::slice::from_ref(witness))?;
@@ -212,7 +212,7 @@ pub fn cosignature_in(answer: &str, text: &str, witness: &VerifierKey) -> Result
     }
 }
 
-/// Reads the answer of a witness with the status 409: the size of the last checkpoint that it has cosigned.
+/// Reads the response of a witness with the status 409: the size of the last checkpoint that it has cosigned.
 pub fn size_in(answer: &str) -> Result<u64> {
     decimal(answer.strip_suffix('\n').unwrap_or(answer), "the size in the response of a witness")
         .map_err(|error| Error::new(Code::Unavailable, error.detail()))

@@ -84,7 +84,7 @@ pub fn decode_pem(bytes: &[u8]) -> Vec<u8> {
         .map_or_else(|_| without_mark(bytes).to_vec(), |text| text.into_owned().into_bytes())
 }
 
-/// The refusal of `text`, which `fault` keeps from being UTF-8.
+/// The error for `text`, which is not UTF-8 at the position in `fault`.
 pub(crate) fn not_utf8(text: &[u8], fault: std::str::Utf8Error) -> Error {
     let at = fault.valid_up_to();
     let byte = text.get(at).copied().unwrap_or_default();

@@ -1,5 +1,5 @@
-//! Decimal text, such as `-12.50`: its syntax, its exact order, and its relation to numbers. A float counts as the decimal
-//! that it prints as, which is the shortest one that gives the same float.
+//! Decimal text, such as `-12.50`: its syntax, its exact order, and its relation to numbers. A float counts as the
+//! decimal that it prints as, which is the shortest one that gives the same float.
 
 use std::cmp::Ordering;
 
@@ -10,7 +10,7 @@ use crate::limits::DECIMAL_TEXT_BYTES_MAX;
 #[doc(hidden)]
 pub const TEXTS: (&str, &str) = ("+", ":");
 
-/// Space for the text of a number.
+/// A buffer for the text of a number.
 #[doc(hidden)]
 pub type Printed = [u8; 32];
 
@@ -28,8 +28,8 @@ pub struct Decimal<'a> {
 }
 
 impl<'a> Decimal<'a> {
-    /// Parses an optional sign, digits with an optional point, and an optional exponent. The exponent needs a sign, so that
-    /// a hexadecimal name such as `12e345` is not a number.
+    /// Parses an optional sign, digits with an optional point, and an optional exponent. The exponent needs a sign, so
+    /// that a hexadecimal name such as `12e345` is not a number.
     pub fn parse(text: &'a str) -> Option<Self> {
         (text.len() <= DECIMAL_TEXT_BYTES_MAX).then(|| Decimal::read(text.as_bytes(), false))?
     }
@@ -52,7 +52,7 @@ impl<'a> Decimal<'a> {
         Decimal::read(&space[..length], true)
     }
 
-    /// `is_own` is true for a text that the engine has printed. Its exponent may be longer, and may have no sign.
+    /// `is_internal` is true for a text that the engine has printed. Its exponent may be longer, and may have no sign.
     fn read(text: &'a [u8], is_own: bool) -> Option<Self> {
         let (sign, text) = split_sign(text);
         let (whole, rest) = split_digits(text);

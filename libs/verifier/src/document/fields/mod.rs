@@ -1,5 +1,5 @@
-//! The values of fields as queries and maps see them: their paths, their readings as amounts and times, and their order. They
-//! are here because a verifier needs them without the engine.
+//! The values of fields as queries and maps see them: their paths, their readings as amounts and times, and their
+//! order. They are here because a verifier needs them without the engine.
 
 #[doc(hidden)]
 pub mod decimal;

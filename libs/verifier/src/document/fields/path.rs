@@ -13,8 +13,8 @@ const EMPTY_NAME: &str = "$empty";
 
 /// A dotted path to a field of a document, such as `size` or `address.city`, or a reading of it: `$number(size)`.
 ///
-/// A dot separates two names. Where that finds no value, dots are tried as parts of names. A backslash makes the next `.`,
-/// `$`, `\`, `,`, `-` or space a part of the name.
+/// A dot separates two names. Where that finds no value, dots are tried as parts of names. A backslash makes the next
+/// `.`, `$`, `\`, `,`, `-` or space a part of the name.
 ///
 /// ```
 /// # use blockdb_verifier as blockdb;
@@ -134,8 +134,8 @@ impl FieldPath {
         self.exact_route().names()
     }
 
-    /// Like [`FieldPath::names`], but the dot of an abbreviation stays in its name: `No.`, `Amount excl. VAT`. That is a
-    /// dot at an end of the path, before a space, or next to another dot.
+    /// Like [`FieldPath::names`], but the dot of an abbreviation stays in its name: `No.`, `Amount excl. VAT`. That is
+    /// a dot at an end of the path, before a space, or next to another dot.
     pub fn likely_names(&self) -> Vec<&str> {
         let mut names = Vec::new();
         let mut route = Some(self.exact_route());

@@ -1,8 +1,8 @@
 //! The values that a path reaches in a document. At an array, the path continues in each element that is an object.
 //! Filters, sorts, groups and indexes all get their values from this file, so they agree.
 //!
-//! If dots can be parts of names, the first reading that finds a value other than null is used (`document/route.rs`). Each
-//! object of an array decides this for itself.
+//! If dots can be parts of names, the first interpretation that finds a value other than null is used
+//! (`document/route.rs`). Each object of an array decides this for itself.
 
 use std::borrow::Cow;
 
@@ -13,8 +13,8 @@ use crate::error::Result;
 /// The values at a path.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reached<'a> {
-    /// The value of a path that leads only through objects. It is null if the field is missing, and also if the path leads
-    /// through an array in which no object has a value.
+    /// The value of a path that leads only through objects. It is null if the field is missing, and also if the path
+    /// leads through an array in which no object has a value.
     One(Cow<'a, Value>),
     /// The values in the objects of an array, in the order of the document. An object without the field gives null. At
     /// least one value is not null.
@@ -43,8 +43,8 @@ impl<'a> Reached<'a> {
         Ok(Reached::MISSING)
     }
 
-    /// Like [`Reached::in_document`], but only if `path` leads through an array and has one value for each of its objects. Also
-    /// returns the length of the beginning of `path` that names the array.
+    /// Like [`Reached::in_document`], but only if `path` leads through an array and has one value for each of its
+    /// objects. Also returns the length of the beginning of `path` that names the array.
     #[doc(hidden)]
     pub fn in_one_array(
         document: DocumentRef<'_>,

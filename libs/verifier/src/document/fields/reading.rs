@@ -1,13 +1,14 @@
-//! Readings: the number or the time that a value of another type stands for. `$number(PATH)` and `$time(PATH)` apply them
-//! to a field. Indexes store their results, so the rules are part of the format (`docs/internals/format/index.md`).
+//! A *reading* is a type conversion: the number or the time that a value of another type represents. `$number(PATH)`
+//! and `$time(PATH)` apply one to a field. Indexes store the results, so the rules are part of the format
+//! (`docs/internals/format/index.md`).
 
 use std::ops::Range;
 
 use super::decimal::Decimal;
 use crate::document::{Timestamp, Value};
 
-/// The seconds since 1970 that a number can stand for: from March 1973 to November 2286. In this span, the size of a number
-/// determines its unit.
+/// The seconds since 1970 that a number can stand for: from March 1973 to November 2286. In this span, the size of a
+/// number determines its unit.
 #[doc(hidden)]
 pub const EPOCH_SECONDS: Range<i64> = 100_000_000..10_000_000_000;
 /// The units of such numbers, as their count per second.
@@ -16,13 +17,13 @@ pub const EPOCH_UNITS: [i64; 4] = [1, 1000, 1_000_000, 1_000_000_000];
 #[doc(hidden)]
 pub const NANOS_PER_SECOND: i128 = 1_000_000_000;
 
-/// A way to read values.
+/// A conversion of stored values to numbers or to times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Reading {
     /// Numbers, and decimal text such as `-12.50`. Text with more digits than a number has becomes the closest float.
     Number,
-    /// Timestamps, times as text with an offset, and seconds, milliseconds, microseconds or nanoseconds since 1970, also as
-    /// decimal text.
+    /// Timestamps, times as text with an offset, and seconds, milliseconds, microseconds or nanoseconds since 1970,
+    /// also as decimal text.
     Time,
 }
 

@@ -1,5 +1,5 @@
-//! Amounts and their exact sums. Both count in units of 10^-30, so that integers, floats and decimal text add up without
-//! rounding.
+//! Amounts and their exact sums. Both count in units of 10^-30, so that integers, floats and decimal text add up
+//! without rounding.
 
 use std::fmt;
 
@@ -119,7 +119,7 @@ pub struct Totals {
 }
 
 impl Totals {
-    /// These totals with one more entry. An ending takes its record away again.
+    /// These totals with one more entry. A tombstone subtracts its record again.
     pub fn with(self, amount: Amount, is_ending: bool) -> Totals {
         let one = Totals { count: 1, sum: Sum::of(amount) };
         if is_ending { self.minus(one) } else { self.plus(one) }

@@ -1,5 +1,6 @@
-//! The signed word of an auditor that a statement is right. It names the statement's leaf and the root of the leaves that it
-//! covers. So it holds in each log that has both, and in no other one.
+//! An auditor's signed attestation that a statement, the commitment to a collection's maps, is correct. It names the
+//! statement's leaf and the root of the leaves that it covers. So it holds in each log that has both, and in no other
+//! one.
 
 use std::fmt;
 

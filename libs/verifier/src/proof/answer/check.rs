@@ -1,5 +1,5 @@
-//! Checks an answer, using only the keys that the caller configured. [`Checker`] takes it page by page, so that a client need not
-//! keep all of a long one.
+//! Checks an answer, using only the keys that the caller configured. [`Checker`] takes it page by page, so that a
+//! client need not keep all of a long one.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -23,33 +23,33 @@ use crate::text::refuse_file_name;
 /// Limit of the headers after the statement's end that a head shows.
 const HEADERS_MAX: usize = 16;
 
-/// How the error about a valid answer to another question begins. To recognise it, use [`Reason::OtherQuestion`].
+/// How the error about a valid answer to another query begins. To recognise it, use [`Reason::OtherQuestion`].
 pub const OTHER_QUESTION: &str = "it is for another query than the expected one";
 
 /// Requirements of the caller in addition to a valid answer.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AnswerOptions<'a> {
-    /// Those for the checkpoint. With `since`, the answer must be complete for all of its leaves. With `key`, it must be about
-    /// this key.
+    /// Those for the checkpoint. With `since`, the answer must be complete for all of its leaves. With `key`, it must
+    /// be about this key.
     pub log: CheckOptions<'a>,
     /// The expected filter. Another spelling of the same conditions is accepted.
     pub filter: Option<&'a Document>,
     /// The expected form. If only a filter or a key is given, the answer can have any.
     pub form: Option<Form>,
-    /// The expected place in the log. If a filter or a key is given without it, the answer must have none.
+    /// The expected position in the log. If a filter or a key is given without it, the answer must have none.
     pub as_of_seq: Option<u64>,
     /// The field that must be summed up.
     pub sum: Option<&'a str>,
     /// An auditor who must have signed the statement.
     pub auditor: Option<Auditor<'a>>,
-    /// A checked receipt. If its record matches the question, the answer must have its entry, and must not be older.
+    /// A checked receipt. If its record matches the query, the answer must have its entry, and must not be older.
     pub expect: Option<&'a Verdict>,
 }
 
 /// What the head of an answer proves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
-    /// The question. Compare it with yours.
+    /// The query. Compare it with yours.
     pub question: Question,
     /// The map that answers it.
     pub definition: Definition,
@@ -65,7 +65,7 @@ pub struct Claim {
     pub covered: u64,
     /// The number of erased records of the collection. Index maps and maps of personal keys leave them out.
     pub erased: u64,
-    /// The ended field and the expired records, if the answer states them.
+    /// The soft-delete field and the expired records, if the answer states them.
     pub facts: LogFacts,
     /// Fields of the filter, each with a type of its values that the filter cannot match. The pages add them.
     pub other_types: BTreeSet<(String, &'static str)>,
@@ -74,7 +74,7 @@ pub struct Claim {
 /// The facts that an answer proves, if its statement is right.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AnswerVerdict {
-    /// The question, and up to where the answer is complete.
+    /// The query, and up to where the answer is complete.
     pub claim: Claim,
     /// The collection, which is the last part of the origin. Compare it with the requested one.
     pub collection: String,
@@ -98,8 +98,9 @@ pub struct AnswerVerdict {
 
 /// Checks an answer with the keys that the caller trusts.
 ///
-/// Errors: `integrity_violation` names the part that failed. `unverified` means that `keys` is empty, or that only something is
-/// missing: the last pages, signatures of witnesses or of the auditor, or leaves of the caller's checkpoint.
+/// Errors: `integrity_violation` names the part that failed. `unverified` means that `keys` is empty, or that only
+/// something is missing: the last pages, signatures of witnesses or of the auditor, or leaves of the caller's
+/// checkpoint.
 pub fn check_answer(
     answer: &[u8],
     keys: &VerifierKeys,
@@ -113,6 +114,7 @@ pub fn check_answer(
     }
     let mut pieces = Pieces(answer);
     let head = pieces.head()?;
+    // Verify the checkpoint and the head, and compare both with the caller's expectations.
     let in_checkpoint = |error: Error| {
         let reason = error.reason().unwrap_or(Reason::InvalidCheckpoint);
         in_part("checkpoint", error).with_reason(reason)
@@ -130,6 +132,7 @@ pub fn check_answer(
         expected.require_history(replaces.as_ref())?;
         checker.expect(expected.receipt)?;
     }
+    // Check the pages in order, and that none is missing.
     let mut records = Vec::new();
     for page in pieces {
         records.extend(checker.page(&page?)?);
@@ -141,6 +144,7 @@ pub fn check_answer(
         Some(expected) if error.code() == Code::IntegrityViolation => expected.replaced(),
         _ => error,
     })?;
+    // Check the remaining requirements: freshness, witnesses and the auditor.
     if let Some(held) = options.log.since {
         let size = Checkpoint::parse_text(Note::parse(held)?.text())?.size;
         checker.claim.require_for(size, options.as_of_seq)?;
@@ -161,15 +165,15 @@ pub fn check_answer(
 }
 
 impl AnswerOptions<'_> {
-    /// Sets `form` from a caller's two flags. A sum implies totals. A filter or a key without a flag expects records, because totals
-    /// have none, and could pass for a proof of absence.
+    /// Sets `form` from a caller's two flags. A sum implies totals. A filter or a key without a flag expects records,
+    /// because totals have none, and could pass for a proof of absence.
     pub fn with_form(self, history: bool, totals: bool) -> Result<Self> {
         let form = Form::of(history, totals || self.sum.is_some())?;
         let is_named = form != Form::Records || self.filter.is_some() || self.log.key.is_some();
         Ok(AnswerOptions { form: is_named.then_some(form), ..self })
     }
 
-    /// Refuses the answer to another question.
+    /// Refuses the answer to another query.
     pub fn compare(&self, checker: &Checker) -> Result<()> {
         let claim = &checker.claim;
         let StatedMap { definition, kinds, .. } = &checker.map;
@@ -205,7 +209,8 @@ impl Claim {
         self.require_for(size, self.question.as_of_seq)
     }
 
-    /// Like [`Claim::require`], for a reader who has `asked` for this position. An answer as of another one ends there.
+    /// Like [`Claim::require`], for a reader who has requested the state at `requested_seq`. An answer as of another
+    /// position ends there.
     pub fn require_for(&self, size: u64, asked: Option<u64>) -> Result<()> {
         let position = self.earlier_position().filter(|seq| Some(*seq) != asked);
         let end = position.map_or(self.covered, |seq| seq + 1);
@@ -218,8 +223,8 @@ impl Claim {
         Err(Error::new(Code::Unverified, detail))
     }
 
-    /// The position after which the answer ignores leaves, unless these can only be the header of the statement's last block.
-    /// Such an answer is complete up to this position, and not up to the time of the statement.
+    /// The position after which the answer ignores leaves, unless these can only be the header of the statement's last
+    /// block. Such an answer is complete up to this position, and not up to the time of the statement.
     pub fn earlier_position(&self) -> Option<u64> {
         self.question.as_of_seq.filter(|seq| seq.saturating_add(2) < self.statement.end)
     }
@@ -233,7 +238,7 @@ pub struct Checker {
     log: Log,
     collection: [u8; 16],
     map: StatedMap,
-    /// The part of the question's window that no page has shown yet.
+    /// The part of the query's window that no page has shown yet.
     rest: Range<Bound>,
     totals: Totals,
     /// The entry of a receipt, and whether an erasure would have removed it.
@@ -254,6 +259,7 @@ impl Checker {
         if head.leaves.len() > HEADERS_MAX + 2 {
             return Err(violation("it has too many leaves"));
         }
+        // Prove the leaves, and find the one statement among them.
         let (leaves, root) = log.check(&head.leaves, &head.path)?;
         let mut others = leaves
             .iter()
@@ -272,11 +278,13 @@ impl Checker {
                 "its first leaf is not the header of a block that ends at {end}"
             )));
         }
+        // The leaves that directly follow the statement's end add no record, so they extend its coverage.
         let covered = end
             + leaves[1..].iter().zip(end..).take_while(|(it, seq)| it.seq == *seq).count() as u64;
         if leaves.iter().any(|other| other.seq >= covered && other.seq != leaf.seq) {
             return Err(violation("it has an unused header"));
         }
+        // Find the window of the query in its map.
         let map = usize::try_from(head.map).ok().and_then(|at| maps.into_iter().nth(at));
         let map = map.ok_or_else(|| violation("the statement does not have its map"))?;
         let rest = head.question.window(&map.definition, &map.kinds)?;
@@ -316,12 +324,13 @@ impl Checker {
         })
     }
 
-    /// The part of the question's window that no page has shown yet.
+    /// The part of the query's window that no page has shown yet.
     pub fn rest(&self) -> &Range<Bound> {
         &self.rest
     }
 
-    /// Leaves out the pages before `from`, for a server that checks one of its own. Fails if `from` is outside the window.
+    /// Leaves out the pages before `from`, for a server that checks one of its own. Fails if `from` is outside the
+    /// window.
     pub fn skip_to(&mut self, from: Bound) -> Result<()> {
         if !self.rest.contains(&from) {
             return Err(Error::invalid("the cursor belongs to another query"));
@@ -394,7 +403,7 @@ impl Checker {
         Ok(records)
     }
 
-    /// Checks that a page begins where the last one has ended. Returns where the next one must begin.
+    /// Checks that a page begins where the last one has soft-deleted. Returns where the next one must begin.
     fn continues(&self, page: &Page, entries: &[Entry<'_>]) -> Result<Bound> {
         let Page { from, to, .. } = page;
         let Range { start, end } = &self.rest;

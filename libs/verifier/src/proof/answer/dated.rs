@@ -1,5 +1,6 @@
-//! The date of an answer about an earlier state. A head has no room for it, so a block header from that time is a signature line of
-//! the checkpoint, which earlier verifiers ignore. Unlike the leaf of a record, a header reveals no key and no user.
+//! The date of an answer about an earlier state. A head has no field for it, so a block header from that time is a
+//! signature line of the checkpoint, which earlier verifiers ignore. Unlike the leaf of a record, a header reveals no
+//! key and no user.
 
 use minicbor::Decoder;
 

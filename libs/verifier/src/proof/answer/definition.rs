@@ -63,7 +63,8 @@ impl Definition {
         encoder.into_writer()
     }
 
-    /// Appends the value of a record in an index map. Fails with `invalid_argument` for an array, and with `too_large`.
+    /// Appends the value of a record in an index map. Fails with `invalid_argument` for an array, and with
+    /// `too_large`.
     #[doc(hidden)]
     pub fn put_value(
         &self,
@@ -117,8 +118,8 @@ fn single(document: DocumentRef<'_>, path: &FieldPath) -> Result<Value> {
     }
 }
 
-/// The kinds of values in one field of a map that queries also compare with operands of other types. Such matches are outside
-/// the window of the operand, so an answer could not show them.
+/// The kinds of values in one field of a map that queries also compare with operands of other types. Such matches are
+/// outside the window of the operand, so an answer could not show them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Kinds(pub u8);
 

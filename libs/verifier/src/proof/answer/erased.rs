@@ -1,5 +1,5 @@
-//! The proof that the record of a receipt was erased. A receipt has no room for it, and earlier verifiers refuse further keys. So the
-//! erasure leaf is a signature line of the receipt's checkpoint, which they ignore.
+//! The proof that the record of a receipt was erased. A receipt has no field for it, and earlier verifiers refuse
+//! further keys. So the erasure leaf is a signature line of the receipt's checkpoint, which they ignore.
 
 use minicbor::Decoder;
 
@@ -19,8 +19,8 @@ pub fn erasure_line(erasure: ShownLeaf, path: &[Hash]) -> NoteSignature {
     NoteSignature { name: NAME.to_owned(), key_id: key_id(NAME), signature }
 }
 
-/// Proves the line in the `note` of a verified `checkpoint`. Returns a sentence about the erasure of the record `seq`, or `None`
-/// without such a line.
+/// Proves the line in the `note` of a verified `checkpoint`. Returns a sentence about the erasure of the record `seq`,
+/// or `None` without such a line.
 pub(crate) fn proven_erasure(
     note: &str,
     checkpoint: &Checkpoint,

@@ -71,7 +71,7 @@ impl Expected<'_> {
         }
     }
 
-    /// Finds the record among those of the answer. `ended_by` is the later revision that an index names.
+    /// Finds the record among those of the answer. `superseded_by` is the later revision that an index names.
     pub fn fate(
         self,
         claim: &Claim,

@@ -1,8 +1,9 @@
-//! Facts about a log that give its answers their meaning: the field that ends records, which erasures were expiry, and what
-//! the collection has of a table that it follows.
+//! Facts about a log that a reader needs to interpret its answers: the field that marks soft-deleted records, which
+//! erasures were expiry, and how much the collection has of a PostgreSQL table that it follows.
 //!
-//! A statement has no room for them, and earlier verifiers accept no further leaf in a head. So they are a leaf of their own, of
-//! the kind for settings, and an answer carries this leaf as a signature line of its checkpoint, which such verifiers ignore.
+//! A statement has no field for them, and earlier verifiers accept no further leaf in a head. So they are a leaf of
+//! their own, of the kind for settings, and an answer carries this leaf as a signature line of its checkpoint, which
+//! such verifiers ignore.
 
 use bytes::Bytes;
 use minicbor::Decoder;
@@ -23,7 +24,7 @@ const MARK: &str = "blockdb/facts";
 /// The body of such a leaf. Without any fact, the leaf only proves that the log had no further record up to its time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogFacts {
-    /// The field that marks ended records.
+    /// The field that marks soft-deleted records.
     pub ended_field: Option<String>,
     /// Other fields that have marked them earlier.
     pub ended_before: Vec<String>,
@@ -73,8 +74,8 @@ impl LogFacts {
         kind == LeafKind::Settings && marked().is_ok_and(|version| version.is_some())
     }
 
-    /// Reads a leaf. Returns `None` unless it claims to have facts. Unknown fields are ignored, so that later versions can add
-    /// some, and a field of another type states nothing.
+    /// Reads a leaf. Returns `None` unless it claims to have facts. Unknown fields are ignored, so that later versions
+    /// can add some, and a field of another type states nothing.
     pub fn of_leaf(kind: LeafKind, body: &Bytes) -> Option<LogFacts> {
         let body = Some(body).filter(|body| LogFacts::is_claimed(kind, body))?;
         let object = Document::from_trusted(body.clone()).try_to_object().ok()?;
@@ -135,15 +136,15 @@ impl LogFacts {
 }
 
 impl Question {
-    /// Whether the result can count records that `field` marks as ended, although a query would leave them out. The answer about
-    /// one key shows its revision, as `get` does.
+    /// Whether the result can count records that `field` marks as soft-deleted, although a query would leave them out.
+    /// The answer about one key shows its revision, as `get` does.
     pub fn counts_ended(&self, field: &str) -> bool {
         !self.filter.to_object().contains(field) && self.key().is_none()
     }
 }
 
-/// The key id of C2SP signed-note, with an empty public key. The signature type is 0xff, which is reserved for types without a number,
-/// and a name.
+/// The key id of C2SP signed-note, with an empty public key. The signature type is 0xff, which is reserved for types
+/// without a number, and a name.
 pub(super) fn key_id(name: &str) -> u32 {
     let hash = Sha256::digest([name.as_bytes(), b"\n\xff", name.as_bytes(), b"@1"].concat());
     u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]])

@@ -1,5 +1,5 @@
-//! The file of an answer: a mark, a head and pages, as a sequence of CBOR items. Reading checks only the form, but accepts no
-//! other bytes than writing gives.
+//! The encoding of an answer: magic bytes, a head and pages, as a sequence of CBOR items. Decoding checks only the
+//! form, but accepts only the canonical encoding.
 
 use std::convert::Infallible;
 
@@ -35,10 +35,10 @@ pub struct Answer {
     pub pages: Vec<Page>,
 }
 
-/// The question, and the proof of the statement that answers it.
+/// The query, and the proof of the statement that answers it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Head {
-    /// The question.
+    /// The query.
     pub question: Question,
     /// The position of the map in the statement.
     pub map: u64,
@@ -67,7 +67,7 @@ pub struct Page {
     pub path: Vec<Hash>,
 }
 
-/// A leaf of the log.
+/// A leaf of the log that a proof discloses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShownLeaf {
     /// The encoded leaf.
@@ -103,18 +103,18 @@ pub struct ShownEntry {
 /// What is shown of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Content {
-    /// All of it.
+    /// The entry is disclosed completely.
     Whole {
         /// The encoded key or values.
         value: Vec<u8>,
         /// The position of the record.
         seq: u64,
-        /// For an ending, the position of the next revision. Otherwise 0.
+        /// For a tombstone, the position of the revision that supersedes the record. Otherwise 0.
         by: u64,
         /// The secret at the end of its chain.
         blind: Secret,
     },
-    /// The beginning of its value.
+    /// Only a prefix of the value is disclosed.
     Cut {
         /// The first bytes.
         bytes: Vec<u8>,
@@ -130,7 +130,7 @@ pub enum Running {
     Absent,
     /// Their hash.
     Hidden(Hash),
-    /// They, and their mask.
+    /// The mask and the totals are disclosed.
     Open(Secret, Totals),
 }
 
@@ -164,7 +164,7 @@ impl Answer {
 pub struct Pieces<'a>(pub &'a [u8]);
 
 impl Pieces<'_> {
-    /// Reads the mark and the head.
+    /// Reads the magic bytes and the head.
     pub fn head(&mut self) -> Result<Head> {
         if is_answer(self.0) && !self.0.starts_with(ANSWER_MARK) {
             return Err(Error::new(

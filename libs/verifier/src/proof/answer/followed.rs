@@ -1,5 +1,6 @@
-//! Collections that follow a table of PostgreSQL. Each revision has the time of its commit there, and one ended record lists the
-//! periods whose changes can be missing. It is an ordinary record, so every verifier accepts its leaf.
+//! Collections that follow a table of PostgreSQL. Each revision has the time of its commit there, and one soft-deleted
+//! record lists the periods whose changes can be missing. It is an ordinary record, so every verifier accepts its
+//! leaf.
 
 mod columns;
 mod coverage;
@@ -12,7 +13,8 @@ use crate::proof::{Assessment, Standing};
 
 /// The field that describes the change which a revision records.
 pub const CHANGE: &str = "_change";
-/// The field of [`CHANGE`] that lists the columns to which a migration has given other values since the previous revision.
+/// The field of [`CHANGE`] that lists the columns to which a migration has given other values since the previous
+/// revision.
 pub const MIGRATED: &str = "migrated";
 /// The key of the journal's record that each commit of a follower revises.
 pub const POSITION_KEY: &str = "position";
@@ -82,7 +84,7 @@ impl Gap {
             .any(|it| it.since <= self.since && (it.until.is_none() || it.until >= self.until))
     }
 
-    /// Adds it to a verdict, as a warning if it `matters` to the result.
+    /// Adds the gap to a verdict. It is a warning if it is relevant to the result.
     pub fn assess(&self, assessment: &mut Assessment, matters: bool) {
         let text = format!("the collection has {self}");
         match matters {

@@ -1,7 +1,8 @@
 //! The hashes of entries, runs and maps.
 //!
-//! The hash of an entry is a chain over the bytes of its value, from the last to the first. So a proof can show the beginning
-//! of a neighbour, and replace the rest by one hash. A secret *blind* at the end of the chain prevents guesses of that rest.
+//! The hash of an entry is a chain over the bytes of its value, from the last to the first. So a proof can show the
+//! beginning of a neighbour, and replace the rest by one hash. A secret *blind* at the end of the chain prevents
+//! guesses of that rest.
 
 use std::ops::Range;
 
@@ -13,6 +14,7 @@ use crate::proof::Hash;
 /// A secret of 16 bytes: the key of a map, the blind of an entry, or the mask of its totals.
 pub type Secret = [u8; 16];
 
+// The first byte of each hashed message separates its domain from the others.
 const BLIND: u8 = 0x10;
 const CHAIN_END: u8 = 0x11;
 const CHAIN_LINK: u8 = 0x12;
@@ -89,7 +91,7 @@ pub fn counted(chain: &Hash, totals: &Hash) -> [u8; 65] {
     join(COUNTED, &[chain, totals])
 }
 
-/// What the masks of one run follow from: the key of its map, its leaves, and its number of entries.
+/// The seed of the masks of one run: the key of its map, its range of leaves, and its number of entries.
 #[derive(Clone, Copy, Debug)]
 pub struct Masks([u8; 40]);
 

@@ -1,4 +1,5 @@
-//! What a reader must know besides the result of an answer: ended records, values of other types, and erased records.
+//! The caveats of an answer: soft-deleted records, values of other types, erased records, and gaps of a followed
+//! table.
 
 use super::followed::Doubt;
 use super::{Claim, Form};
@@ -7,7 +8,7 @@ use crate::error::{Code, Error, Result};
 use crate::proof::{Assessment, Standing, violation};
 
 impl Claim {
-    /// Refuses an answer that its facts contradict, or that counts ended records.
+    /// Refuses an answer that its facts contradict, or that counts soft-deleted records.
     pub(super) fn check_facts(&self) -> Result<()> {
         if self.facts.expired.is_some_and(|(records, _)| records > self.erased) {
             return Err(violation("more records have expired than the statement counts as erased"));
@@ -23,7 +24,8 @@ impl Claim {
         }
     }
 
-    /// The time up to which the result is complete. For a followed table, this is the time that the follower has reached.
+    /// The time up to which the result is complete. For a followed table, this is the time that the follower has
+    /// reached.
     pub fn complete_until_us(&self) -> Option<i64> {
         let followed = match &self.facts.coverage {
             Some(coverage) => Some(coverage.since.and(coverage.until)?),

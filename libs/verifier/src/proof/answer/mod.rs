@@ -1,5 +1,5 @@
-//! Answers: proofs that a result is complete. They show the newest revision of a key, an absent key, a history, all records of
-//! a range, or their count and sum.
+//! Answers: proofs that a result is complete. They show the newest revision of a key, an absent key, a history, all
+//! records of a range, or their count and sum.
 //!
 //! ```text
 //!   checkpoint ─▶ statement (a leaf) ─▶ root of a map ─▶ trees of its runs ─▶ entries in the window, and two neighbours
@@ -10,10 +10,10 @@
 //! |---|---|
 //! | map | a sorted list of entries that follows from the log: that of the keys, or that of the values of some fields |
 //! | run | the entries of the leaves `first..end`, with a tree of their own. A map consists of runs |
-//! | ending | the entry that says that a later revision has replaced a record |
+//! | tombstone | also called an *ending*: the entry that says that a later revision has replaced a record |
 //! | statement | a leaf of the log with the root of each map |
-//! | facts | a leaf before the statement that names the ended field, and counts the expired records |
-//! | window | the entries between the two bounds that follow from a question |
+//! | facts | a leaf before the statement that names the soft-delete field, and counts the expired records |
+//! | window | the entries between the two bounds that follow from a query |
 //! | audit | building the runs again from the log, and comparing their roots |
 //!
 //! The signature of the log proves that the operator has stated these maps. Only an audit proves that they are right.

@@ -21,7 +21,7 @@ pub struct Entry<'a> {
     pub value: &'a [u8],
     /// The position of the record.
     pub seq: u64,
-    /// For an ending, the position of the next revision. Otherwise 0.
+    /// For a tombstone, the position of the revision that supersedes the record. Otherwise 0.
     pub by: u64,
 }
 
@@ -36,7 +36,7 @@ pub struct FoundRecord {
     pub content: Result<Document, (u64, String)>,
 }
 
-/// The entries among the sorted `entries` whose records answer a question.
+/// The entries among the sorted `entries` whose records answer a query.
 pub fn results<'a>(
     question: &Question,
     definition: &Definition,
@@ -64,7 +64,8 @@ pub fn results<'a>(
     Ok(found)
 }
 
-/// Checks all runs of a page. Returns the sorted entries between its bounds, or for totals these.
+/// Checks all runs of a page. Returns the sorted entries between its bounds, or their totals if the form asks for
+/// them.
 pub(super) fn check_runs<'p>(
     page: &'p Page,
     map: &StatedMap,
@@ -149,7 +150,7 @@ fn is_below(entry: &ShownEntry, bound: &Bound) -> bool {
     }
 }
 
-/// Whether an entry is at or above a bound. A cut one can be neither this nor below.
+/// Whether an entry is provably at or above a bound. For a disclosed prefix, both this and `is_below` can be false.
 fn is_from(entry: &ShownEntry, bound: &Bound) -> bool {
     match &entry.content {
         Content::Whole { value, seq, .. } => !bound.is_above(value, *seq),
@@ -185,7 +186,8 @@ pub(super) struct Log {
 }
 
 impl Log {
-    /// Checks that all leaves are in the log, and match their bodies. Also returns the root of the log up to the first one.
+    /// Checks that all leaves are in the log, and match their bodies. Also returns the root of the log up to the first
+    /// one.
     pub fn check<'s>(
         &self,
         shown: &'s [ShownLeaf],
@@ -209,7 +211,8 @@ impl Log {
         Ok((leaves, prefix_root))
     }
 
-    /// Checks that a page has the record of each entry in `wanted`, and no other leaves except erasures of them.
+    /// Checks that a page has the record of each entry in `result_entries`, and no other leaves except erasures of
+    /// them.
     pub fn records(
         &self,
         page: &Page,
@@ -227,6 +230,7 @@ impl Log {
                 erasures.push((at, Erasure::from_document(&document(body)?, leaf.seq)?));
             }
         }
+        // Match each entry with its leaf, and with its document or erasure.
         let mut is_used = vec![false; leaves.len()];
         let mut records = Vec::new();
         for entry in wanted {

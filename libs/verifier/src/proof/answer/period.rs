@@ -1,11 +1,12 @@
-//! The proof of all records of a period. Commit times never decrease, so a period is a range of the log. The proof has each leaf of
-//! this range and its two neighbours, and so needs no map, no statement and no audit.
+//! The proof of all records of a period. Commit times never decrease, so a period is a range of the log. The proof has
+//! each leaf of this range and its two neighbours, and so needs no map, no statement and no audit.
 //!
-//! For a followed table, a period can be one of PostgreSQL's commits. Its range begins in the same way, and extends to the first revision
-//! with a later commit, or to a leaf that states how far the follower has come. It shows the document of each record that it leaves out.
+//! For a followed table, a period can be one of PostgreSQL's commits. Its range begins in the same way, and extends to
+//! the first revision with a later commit, or to a leaf that states how far the follower has come. It shows the
+//! document of each record that it leaves out.
 //!
-//! The form in this file is for pages. It has no documents, because receipts carry them. For a record without a receipt, it has the
-//! leaf that erases or replaces it. [`stream`] has the form of any size.
+//! The form in this file is for pages. It has no documents, because receipts carry them. For a record without a
+//! receipt, it has the leaf that erases or replaces it. [`stream`] has the form of any size.
 
 pub mod stream;
 mod tally;
@@ -52,7 +53,8 @@ pub fn decode(bytes: &[u8]) -> Result<Head> {
     }
 }
 
-/// The commit times that a filter selects, in microseconds since 1970. `None` unless it is a range of `$time` and nothing else.
+/// The commit times that a filter selects, in microseconds since 1970. `None` unless it is a range of `$time` and
+/// nothing else.
 pub fn times_of(filter: &Document) -> Option<RangeInclusive<i64>> {
     range_of(filter, "$time", |_| None)
 }
@@ -109,7 +111,7 @@ fn time_or_day(text: &str) -> Option<Timestamp> {
 /// What the leaves of a period prove.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Period {
-    /// The question. Compare it with yours. The form `history` has all revisions.
+    /// The query. Compare it with yours. The form `history` has all revisions.
     pub question: Question,
     /// The positions of the leaves that are shown without a gap.
     pub seqs: Range<u64>,
@@ -117,7 +119,8 @@ pub struct Period {
     pub time_us: i64,
     /// Whether the log continues after the period, so that no record can be added to it.
     pub is_closed: bool,
-    /// The positions of the records whose documents the reader must get. Empty for a period file, which has the documents.
+    /// The positions of the records whose documents the reader must get. Empty for a period file, which has the
+    /// documents.
     pub records: BTreeSet<u64>,
     /// The number of records with a document.
     pub count: u64,
@@ -139,7 +142,8 @@ pub struct Period {
     pub gaps: Vec<Gap>,
     /// What the history covers, if the collection follows a table.
     pub coverage: Option<Coverage>,
-    /// The documents that the first changes of a followed table in the period replace, by position. Empty for a period file.
+    /// The documents that the first changes of a followed table in the period replace, by position. Empty for a period
+    /// file.
     pub earlier: BTreeMap<u64, Document>,
 }
 
@@ -158,10 +162,11 @@ pub struct PeriodVerdict {
     pub replaces: Option<Replacement>,
 }
 
-/// Checks the proof of a period with the keys that the caller trusts. It needs no auditor, and ignores `options.log.since`.
+/// Checks the proof of a period with the keys that the caller trusts. It needs no auditor, and ignores
+/// `options.log.since`.
 ///
-/// Errors: `integrity_violation` names the part that failed. `unverified` means that `keys` is empty, that signatures of witnesses
-/// are missing, or that the proof is older than the expected receipt.
+/// Errors: `integrity_violation` names the part that failed. `unverified` means that `keys` is empty, that signatures
+/// of witnesses are missing, or that the proof is older than the expected receipt.
 pub fn check_period(
     bytes: &[u8],
     keys: &VerifierKeys,
@@ -279,7 +284,7 @@ impl Period {
         }
     }
 
-    /// The commit times of the question.
+    /// The commit times of the query.
     pub fn times(&self) -> RangeInclusive<i64> {
         any_times_of(&self.question.filter).unwrap_or(i64::MIN..=i64::MAX)
     }
@@ -298,12 +303,12 @@ impl Period {
         Some(*self.times().start()).filter(|it| *it > i64::MIN).map(Timestamp::from_micros)
     }
 
-    /// Whether the question has an end that the proof does not reach.
+    /// Whether the query has an end that the proof does not reach.
     pub fn is_unfinished(&self) -> bool {
         !self.is_closed && *self.times().end() < i64::MAX
     }
 
-    /// The question in words.
+    /// Describes the query in words.
     pub fn asked(&self) -> String {
         let as_of = self.question.as_of_seq.map(|seq| format!(", as of seq {seq}"));
         format!(
@@ -316,6 +321,7 @@ impl Period {
 
     /// Adds these facts to a verdict.
     pub fn assess(&self, assessment: &mut Assessment) {
+        // State the times for which the proof is complete, and warn if it ends early.
         let time = Timestamp::from_micros(self.time_us);
         let source = self.coverage.as_ref().filter(|_| self.is_of_source());
         let begun_us = source.map_or(i64::MIN, |it| it.since.map_or(i64::MAX, |it| it.micros()));
@@ -351,6 +357,7 @@ impl Period {
                 format!("the file ends at {time}, and says nothing about later records"),
             );
         }
+        // Add the caveats of a followed table.
         match source {
             Some(coverage) => coverage.assess(
                 assessment,
@@ -362,6 +369,7 @@ impl Period {
         if source.is_none() && self.coverage.is_some() {
             assessment.mention("completeness", Standing::Open, STORED_LATER);
         }
+        // Add the records that were skipped or erased.
         if self.replaced > 0 {
             assessment.mention("completeness", Standing::Open, self.left_out());
         }
@@ -394,7 +402,7 @@ impl Period {
         }
     }
 
-    /// Adds what the reader has `asked` for and the proof does not reach.
+    /// Adds the requirements of `options` that the proof does not meet.
     pub fn require(&self, assessment: &mut Assessment, asked: AnswerOptions<'_>) {
         let is_short = self.is_unfinished() || self.time_us < *self.times().start();
         if asked.filter.is_some() && asked.as_of_seq.is_none() && is_short {

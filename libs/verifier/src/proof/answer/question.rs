@@ -1,5 +1,5 @@
-//! Questions, and the window of a map that answers them. A filter means what it means in a query. If a query would also match
-//! values outside the window, the question is refused.
+//! Queries that can be proven, and the window of a map that answers them. A filter has the same meaning as in an
+//! ordinary query. If it would also match values outside the window, the query is refused.
 
 use std::ops::Range;
 
@@ -48,11 +48,11 @@ impl Form {
     }
 }
 
-/// What was asked.
+/// The query whose result an answer proves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Question {
-    /// Equalities on the first fields of a map, and at most one range or `$prefix` on the next one. The map of the keys has the
-    /// field `$key`.
+    /// Equalities on the first fields of a map, and at most one range or `$prefix` on the next one. The map of the
+    /// keys has the field `$key`.
     pub filter: Document,
     /// What the answer shows.
     pub form: Form,
@@ -60,7 +60,7 @@ pub struct Question {
     pub as_of_seq: Option<u64>,
 }
 
-/// A place between the entries of a map. An entry is below it if its value and its position are.
+/// A boundary between the entries of a map. An entry is below it if its value and its position are.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Bound {
     /// Compared with the value.
@@ -116,7 +116,7 @@ impl Question {
             }
     }
 
-    /// Refuses a question that no map could answer.
+    /// Refuses a query that no map could answer.
     pub fn check(&self) -> Result<()> {
         check_limit("the size of a filter in bytes", self.filter.len_bytes(), FILTER_BYTES_MAX)?;
         match self.form {

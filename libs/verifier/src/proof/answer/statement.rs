@@ -1,5 +1,6 @@
-//! The statement: a leaf of a collection's own log with the roots of its maps. It has the kind of a change of settings,
-//! whose bodies earlier verifiers do not read. No user chooses the top-level names of such a body.
+//! The *statement* is the commitment to a collection's maps: a leaf of its own log with their roots. It has the kind
+//! of a change of settings, whose bodies earlier verifiers do not read. No user chooses the top-level names of such a
+//! body.
 
 use bytes::Bytes;
 

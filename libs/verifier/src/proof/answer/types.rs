@@ -1,7 +1,7 @@
 //! The types in the fields of a filter that its operands cannot match.
 //!
-//! A statement proves that a field has text or certain numbers, and a page shows the types of its neighbours. The server names all
-//! others in a signature line of the checkpoint. This line has no proof, and can only add warnings.
+//! A statement proves that a field has text or certain numbers, and a page shows the types of its neighbours. The
+//! server names all others in a signature line of the checkpoint. This line has no proof, and can only add warnings.
 
 use super::facts::key_id;
 use super::{Claim, Content, Kinds, Page, Question, StatedMap};
@@ -10,7 +10,8 @@ use crate::error::Result;
 use crate::proof::{Note, NoteSignature};
 
 const MARK: &str = "blockdb/types";
-/// The first bytes of encoded values. Null is missing, because it asks for an absent value and leaves out all others on purpose.
+/// The first bytes of encoded values. Null is missing, because it asks for an absent value and leaves out all others
+/// on purpose.
 const TYPES: [(u8, &str); 7] = [
     (tag::FALSE, "boolean"),
     (tag::TRUE, "boolean"),
@@ -40,7 +41,8 @@ impl Question {
         all
     }
 
-    /// The line with the other types, if there are any. `has` says whether a value of `map` begins with some bytes.
+    /// The line with the other types, if there are any. `has_prefix` says whether a value of `map` begins with some
+    /// bytes.
     pub fn types_line(
         &self,
         map: &StatedMap,
@@ -64,7 +66,7 @@ impl Question {
 }
 
 impl Claim {
-    /// Notes the types that the line in `note` names.
+    /// Adds the types that the line in `note` names.
     pub(super) fn note_named_types(&mut self, note: &str) -> Result<()> {
         // A server checks its own later pages without a note.
         if note.contains(MARK) {
@@ -78,7 +80,7 @@ impl Claim {
         Ok(())
     }
 
-    /// Notes the types that the statement and the neighbours of `page` prove.
+    /// Adds the types that the statement and the neighbours of `page` prove.
     pub(super) fn note_types(&mut self, map: &StatedMap, page: &Page) {
         let ends = page.runs.iter().flat_map(|run| [run.entries.first(), run.entries.last()]);
         let neighbours = ends.flatten().map(|entry| match &entry.content {

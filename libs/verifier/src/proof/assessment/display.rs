@@ -1,5 +1,6 @@
-//! The one rule by which commands and pages arrange a verdict. What the reader has asked for and did not get comes first, then the facts
-//! about this file, and then what is proven. Each topic has one line. What holds for every file is one footnote.
+//! The one rule by which commands and pages arrange a verdict. What the reader has asked for and did not get comes
+//! first, then the facts about this file, and then what is proven. Each topic has one line. What holds for every file
+//! is one footnote.
 
 use serde::Serialize;
 

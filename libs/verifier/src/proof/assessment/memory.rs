@@ -1,4 +1,5 @@
-//! What a reader remembers of the logs that it has verified. A file of such a log needs no consistency proof, whatever its age.
+//! What a reader remembers of the logs that it has verified. A file of such a log needs no consistency proof, whatever
+//! its age.
 
 use std::fmt::Debug;
 use std::panic::RefUnwindSafe;
@@ -21,10 +22,10 @@ pub enum Recalled {
     First,
 }
 
-/// The memory of a reader, such as the folder of an auditor.
+/// The history that a reader has verified earlier, such as that in the folder of an auditor.
 pub trait Memory: Debug + Sync + RefUnwindSafe {
-    /// Compares a signed checkpoint with the verified history. `is_needed` says that nothing else connects it with that history, so
-    /// that it pays to verify newer leaves first.
+    /// Compares a signed checkpoint with the verified history. `is_needed` says that nothing else connects it with
+    /// that history, so that it pays to verify newer leaves first.
     fn recall(&self, checkpoint: &Checkpoint, is_needed: bool) -> Result<Recalled>;
 
     /// Sentences about the log `origin` of which each of its readers must be warned, such as open alarms.

@@ -4,8 +4,9 @@ use super::{Assessment, Standing};
 use crate::proof::{Checkpoint, LogName, Note, Replacement, VerifiedCheckpoint, VerifierKeys};
 
 impl Assessment {
-    /// Warns if only revoked keys have signed `note`. A thief of such a key can sign another history below the size of its line
-    /// `until`. A witness excludes this, and so does a kept checkpoint that covers these leaves. The caller reports an invalid note.
+    /// Warns if only revoked keys have signed `note`. A thief of such a key can sign another history below the size of
+    /// its line `until`. A witness excludes this, and so does a kept checkpoint that covers these leaves. The caller
+    /// reports an invalid note.
     pub fn signers(&mut self, keys: &VerifierKeys, note: &str) {
         if keys.iter().all(|key| key.until().is_none()) {
             return;
@@ -26,8 +27,8 @@ impl Assessment {
         }
     }
 
-    /// Warns if the log of `note` can have begun empty in the place of an earlier one, unless `keys` accept it. The caller reports an
-    /// invalid note.
+    /// Warns if the log of `note` can have begun empty in the place of an earlier one, unless `keys` accept it. The
+    /// caller reports an invalid note.
     pub fn predecessor(&mut self, keys: &VerifierKeys, note: &str) {
         let stated = Note::parse(note).and_then(|it| Checkpoint::parse_text(it.text()));
         let Ok(checkpoint) = stated else { return };

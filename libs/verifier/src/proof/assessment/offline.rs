@@ -1,5 +1,5 @@
-//! Assesses receipts and answers. Their proofs are verified without the reader's requirements first, so that an invalid file is an
-//! error, and a valid one has an [`Assessment`] that says what is still open.
+//! Assesses receipts and answers. Their proofs are verified without the reader's requirements first, so that an
+//! invalid file is an error, and a valid one has an [`Assessment`] that says what is still open.
 
 use super::{Assessment, FUTURE_US_MAX, Reader, Shown, Standing};
 use crate::document::Timestamp;
@@ -17,14 +17,15 @@ const STAMP_EARLY_US_MAX: i64 = 10 * 60_000_000;
 const STAMP_LATE_US_MAX: i64 = 2 * 86_400_000_000;
 
 impl<'a> CheckOptions<'a> {
-    /// The options without those that [`Reader::assess_log`] judges.
+    /// The options that concern only the record, without those that [`Reader::assess_log`] checks.
     pub fn of_record(self) -> CheckOptions<'a> {
         CheckOptions { since: None, origin: None, witnesses_min: 0, ..self }
     }
 }
 
 impl Reader<'_> {
-    /// Checks a receipt. Errors are those of [`check()`] for an invalid one. Only the assessment says whether it is proven.
+    /// Checks a receipt. Errors are those of [`check()`] for an invalid one. Only the assessment says whether it is
+    /// proven.
     pub fn receipt(
         &self,
         bytes: &[u8],
@@ -83,7 +84,8 @@ impl Reader<'_> {
         Ok((AnswerVerdict { since, ..verdict }, assessment))
     }
 
-    /// Adds up to where a valid answer is complete, and on whose word. `asked` is `None` if the reader has not asked for an answer.
+    /// Adds up to where a valid answer is complete, and who vouches for that. `requested` is `None` if the reader has
+    /// not required an answer.
     pub fn assess_result(
         &self,
         assessment: &mut Assessment,
@@ -92,6 +94,7 @@ impl Reader<'_> {
     ) -> Result<()> {
         let claim = &verdict.claim;
         let options = asked.unwrap_or_default();
+        // State the time or position up to which the result is complete.
         let time = Timestamp::from_micros(claim.time_us);
         let reached = claim.complete_until_us().map_or(time, Timestamp::from_micros);
         let end = match (claim.earlier_position(), claim.as_of_us.map(Timestamp::from_micros)) {
@@ -110,9 +113,11 @@ impl Reader<'_> {
             let text = format!("the operator has signed that the result is complete up to {end}");
             assessment.require("completeness", Standing::Proven, text);
         }
+        // Compare this end with the reader's checkpoint.
         if let Some(note) = self.held(&verdict.checkpoint.origin, options.log.since) {
             let held = Checkpoint::parse_text(Note::parse(note)?.text())?.size;
-            // A result stays true for its own time. The newest revision of a key, and a named checkpoint, ask for the present.
+            // A result stays true for its own time. The newest revision of a key, and a named checkpoint, ask for the
+            // present.
             let is_kept = self.keys.has_seen(&verdict.checkpoint)
                 || self.keys.checkpoints().iter().any(|it| it.checkpoint == verdict.checkpoint);
             let is_of_its_time = (self.memory.is_some()
@@ -131,6 +136,7 @@ impl Reader<'_> {
             }
         }
 
+        // Add the audit, and the caveats about earlier logs and erased records.
         match &verdict.auditor {
             Some(name) => {
                 let text = format!("{name} has audited the index behind this result");
@@ -154,7 +160,8 @@ impl Reader<'_> {
             }
         }
         claim.assess(assessment);
-        // Only a map of plain keys shows each erased record. Any other result can lack a match that was erased on request.
+        // Only a map of plain keys shows each erased record. Any other result can lack a match that was erased on
+        // request.
         let shows_erased =
             claim.definition.is_of_keys() && verdict.records.iter().any(|it| it.leaf.key.is_some());
         let expired = claim.facts.expired.map_or(0, |(records, _)| records);
@@ -217,8 +224,8 @@ impl Reader<'_> {
         }
     }
 
-    /// Compares the time up to which a result is complete with the reader's clock and requirement. `None` means that it ends at a
-    /// position instead. Returns false for a time in the future.
+    /// Compares the time up to which a result is complete with the reader's clock and requirement. `None` means that
+    /// it ends at a position instead. Returns false for a time in the future.
     pub fn assess_time(&self, assessment: &mut Assessment, until_us: Option<i64>) -> bool {
         let time = Timestamp::from_micros;
         if let Some((until_us, now_us)) = until_us.zip(self.now_us)
@@ -273,7 +280,7 @@ impl Assessment {
         self.limit("completeness", Standing::Open, text);
     }
 
-    /// Adds that the times in a log are the operator's word.
+    /// Adds the caveat that the times in a log come from the operator's clock.
     pub fn own_clock(&mut self) {
         self.limit("clock", Standing::Claimed, "all times come from the clock of the database");
     }
@@ -284,7 +291,8 @@ impl Assessment {
         self.require("time", Standing::Proven, text);
     }
 
-    /// Compares the commit times of records with their verified time stamps, and warns of the first pair that does not agree.
+    /// Compares the commit times of records with their verified time stamps, and warns of the first pair that does not
+    /// agree.
     pub fn dated(&mut self, pairs: impl IntoIterator<Item = (Timestamp, Timestamp)>) {
         for (committed, stamp) in pairs {
             let text = match stamp.micros().saturating_sub(committed.micros()) {

@@ -13,12 +13,14 @@ use crate::proof::{
 
 const OLDER_THAN_KEY_FILE: &str = "the file is older than your key file, which does not list its state; ask the auditor to check it, and then for a new key file";
 
-/// The person or program that checks a file. Write it as `Reader { collection, ..Reader::new(keys) }`, because it can get more fields.
+/// The person or program that checks a file. Write it as `Reader { collection, ..Reader::new(keys) }`, because it can
+/// get more fields.
 #[derive(Clone, Copy, Debug)]
 pub struct Reader<'a> {
     /// The reader's own file, with its keys, required witnesses and checkpoints.
     pub keys: &'a VerifierKeys,
-    /// The reader's clock, in microseconds since 1970. A result that claims to be complete up to a later time is not proven.
+    /// The reader's clock, in microseconds since 1970. A result that claims to be complete up to a later time is not
+    /// proven.
     pub now_us: Option<i64>,
     /// The required collection. Unlike an origin, it stays the same after a restore.
     pub collection: Option<&'a str>,
@@ -56,8 +58,9 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Begins the assessment of a file with its log. `signed` is the smallest number of witnesses on its checkpoints. Also returns the
-    /// relation to the reader's checkpoint. Fails for another log than the required one, and for a second history.
+    /// Begins the assessment of a file with its log. `cosigner_count` is the smallest number of witnesses on its
+    /// checkpoints. Also returns the relation to the reader's checkpoint. Fails for another log than the required one,
+    /// and for a second history.
     pub fn assess_log(
         &self,
         shown: Shown<'_>,
@@ -114,8 +117,8 @@ impl<'a> Reader<'a> {
         Ok((assessment, compared.map(|(_, progress)| progress)))
     }
 
-    /// Appends to the sentence about the witnesses which of them have signed. A count alone would hide a witness that the operator has
-    /// added to the file.
+    /// Appends to the sentence about the witnesses which of them have signed. A count alone would hide a witness that
+    /// the operator has added to the file.
     fn name_witnesses(&self, assessment: &mut Assessment, cosigners: &[Cosigner], signed: usize) {
         let Some(last) = assessment.requirements.last_mut() else { return };
         if signed == 0 || signed != cosigners.len() {
@@ -130,11 +133,11 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Compares `shown` with `since`, or else with the newest checkpoint of its name in the reader's file. A file has room for one
-    /// consistency proof, so the other checkpoints can only contradict it.
+    /// Compares `presented` with `since`, or else with the newest checkpoint of its name in the reader's file. A file
+    /// has room for one consistency proof, so the other checkpoints can only contradict it.
     ///
-    /// A missing proof prevents success, because a forger would just leave it out. It is only a warning if `is_guarded`: then
-    /// witnesses or a state file would notice a second history.
+    /// A missing proof prevents success, because a forger would just leave it out. It is only a warning if
+    /// `detects_forks`: then witnesses or a state file would notice a second history.
     fn assess_history(
         &self,
         assessment: &mut Assessment,
@@ -144,6 +147,7 @@ impl<'a> Reader<'a> {
     ) -> Result<Option<(Checkpoint, Progress)>> {
         let origin = &shown.checkpoint.origin;
         let newest = self.keys.checkpoint_for(origin);
+        // Compare with each checkpoint in the reader's file.
         let mut is_connected = false;
         let mut is_contained = self.keys.has_seen(shown.checkpoint);
         for kept in self.keys.checkpoints_of(origin) {
@@ -151,6 +155,7 @@ impl<'a> Reader<'a> {
             is_connected |= progress.is_some() && Some(kept) == newest;
             is_contained |= matches!(progress, Some(Progress::Same | Progress::Behind));
         }
+        // Compare with the history that the reader has verified.
         let mut advice = None;
         if let Some(memory) = self.memory {
             match memory.recall(shown.checkpoint, !is_connected && !is_contained)? {
@@ -177,7 +182,8 @@ impl<'a> Reader<'a> {
                 }
             }
         }
-        // A file that only continues an earlier checkpoint can have left the history before the newest one, so it does not count.
+        // A file that only continues an earlier checkpoint can have left the history before the newest one, so it does
+        // not count.
         if is_contained && !is_connected && since.is_none() {
             assessment.require(
                 "history",
@@ -196,6 +202,7 @@ impl<'a> Reader<'a> {
             }
             return Ok(None);
         };
+        // Otherwise a consistency proof or a common witness must connect the two checkpoints.
         let (verified, progress) = self.compare(note, shown)?;
         let held = verified.checkpoint();
         if let Some(progress) = progress {
@@ -232,7 +239,8 @@ impl<'a> Reader<'a> {
         since.or_else(|| self.keys.checkpoint_for(origin).map(|kept| &kept.note[..]))
     }
 
-    /// Verifies the reader's checkpoint `note`, and relates `shown` to it. There is no relation if only the consistency proof is missing.
+    /// Verifies the reader's checkpoint `note`, and relates `presented` to it. There is no relation if only the
+    /// consistency proof is missing.
     fn compare(
         &self,
         note: &str,
@@ -274,10 +282,11 @@ pub fn relation(progress: Progress, whose: &str) -> String {
 }
 
 impl Assessment {
-    /// Adds the witnesses of `keys`, of which `signed` have cosigned. For several checkpoints, pass the smallest number. `asked` is
-    /// the number that the reader requires apart from the file.
+    /// Adds the witnesses of `keys`, of which `cosigner_count` have cosigned. For several checkpoints, pass the
+    /// smallest number. `requested_min` is the number that the reader requires apart from the file.
     ///
-    /// A file that names a witness without requiring it gives a warning, because a new record has no such signature yet.
+    /// A file that names a witness without requiring it gives a warning, because a new record has no such signature
+    /// yet.
     pub fn witnesses(&mut self, keys: &VerifierKeys, asked: usize, signed: usize) {
         let known = keys.witness_count();
         let required = asked.max(keys.witnesses_min());

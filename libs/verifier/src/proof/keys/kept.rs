@@ -1,11 +1,12 @@
-//! Finds signed checkpoints between the other lines of a file. They stay as `blockdb checkpoint` prints them, so files can be joined.
+//! Finds signed checkpoints between the other lines of a file. They stay as `blockdb checkpoint` prints them, so files
+//! can be joined.
 
 use crate::error::{Error, Result};
 use crate::proof::checkpoint::Checkpoint;
 use crate::proof::note::Note;
 use crate::proof::text::{decimal, hash_from_base64};
 
-/// A checkpoint that the reader has kept. Its signatures are not verified yet.
+/// A checkpoint that the reader has pinned, so that the log must continue it. Its signatures are not verified yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeptCheckpoint {
     /// What it states.

@@ -246,8 +246,8 @@ impl VerifierKey {
         VerifierKey { until: Some(size), ..self }
     }
 
-    /// Whether the key may sign for `origin`: the origin equals its name, or adds one log to it. Other spellings, such as
-    /// `eu/orders` or `orders~01`, would let the owner of the key sign a second history that passes for `orders`.
+    /// Whether the key may sign for `origin`: the origin equals its name, or adds one log to it. Other spellings, such
+    /// as `eu/orders` or `orders~01`, would let the owner of the key sign a second history that passes for `orders`.
     pub fn covers(&self, origin: &str) -> bool {
         let Some(rest) = origin.strip_prefix(&self.name) else { return false };
         let Some(log) = rest.strip_prefix('/') else { return rest.is_empty() };

@@ -1,5 +1,5 @@
-//! The earlier states of a history that an auditor has verified. They connect a file with the newer checkpoint in the auditor's file,
-//! without a consistency proof. Each is a comment line, so earlier verifiers ignore it.
+//! The earlier states of a history that an auditor has verified. They connect a file with the newer checkpoint in the
+//! auditor's file, without a consistency proof. Each is a comment line, so earlier verifiers ignore it.
 
 use sha2::{Digest, Sha256};
 
@@ -8,7 +8,8 @@ use crate::proof::{Hash, LogName};
 
 const PREFIX: &str = "# seen ";
 
-/// A state of a log, as a hash. It leaves out the number of the log, because a restored log has the states of the one that it continues.
+/// A state of a log, as a hash. It leaves out the number of the log, because a restored log has the states of the one
+/// that it continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SeenState(Hash);
 

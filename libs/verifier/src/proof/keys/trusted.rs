@@ -42,7 +42,7 @@ pub struct VerifierKeys {
     seen: BTreeSet<SeenState>,
 }
 
-/// There is room for an ML-DSA-44 key in lines of 40 characters.
+/// The most lines of a wrapped key. They are enough for an ML-DSA-44 key in lines of 40 characters.
 const WRAPPED_LINES_MAX: usize = 50;
 
 /// Whether a line begins with a keyword of C2SP tlog-policy. The name of a key contains no space.
@@ -57,10 +57,10 @@ impl VerifierKeys {
         VerifierKeys::default()
     }
 
-    /// Parses the text of a file or a single line. Each line contains one key, usually the newest
-    /// first. Empty lines and lines that begin with `#` are skipped. ` until SIZE` after a key
-    /// means that it was revoked: it is not trusted for checkpoints of more leaves. The lines
-    /// `accept ORIGIN` and `witnesses N` are rules, see [`VerifierKeys::add_rule`]. Signed checkpoints can stand between the lines.
+    /// Parses the text of a file or a single line. Each line contains one key, usually the newest first. Empty lines
+    /// and lines that begin with `#` are skipped. ` until SIZE` after a key means that it was revoked: it is not
+    /// trusted for checkpoints of more leaves. The lines `accept ORIGIN` and `witnesses N` are rules, see
+    /// [`VerifierKeys::add_rule`]. Signed checkpoints can stand between the lines.
     pub fn parse(text: &str) -> Result<Self> {
         let mut keys = VerifierKeys::new();
         // A concatenated file may have a byte-order mark on any line.
@@ -113,8 +113,8 @@ impl VerifierKeys {
         Ok(keys)
     }
 
-    /// Fails unless `text` has only keys of logs, as a database lists them. Witnesses, rules and checkpoints are the reader's choice,
-    /// and a server under audit must not add any to the reader's file.
+    /// Fails unless `text` has only keys of logs, as a database lists them. Witnesses, rules and checkpoints are the
+    /// reader's choice, and a server under audit must not add any to the reader's file.
     pub fn require_only_logs(text: &str) -> Result<()> {
         let is_of_log = |line: &str| {
             line.is_empty()
@@ -229,7 +229,7 @@ impl VerifierKeys {
         all.max_by_key(|it| (LogName::of(&it.checkpoint.origin).number, it.checkpoint.size))
     }
 
-    /// Whether the file lists `shown` as an earlier state of the history of its own checkpoints.
+    /// Whether the file lists `presented` as an earlier state of the history of its own checkpoints.
     pub fn has_seen(&self, shown: &Checkpoint) -> bool {
         let Checkpoint { origin, size, root, .. } = shown;
         let number = |origin: &str| LogName::of(origin).number;
@@ -372,7 +372,8 @@ fn unknown_kind(line: &str) -> Option<String> {
     Some(format!("{name} (type {kind:#04x})"))
 }
 
-/// The key that `lines` begin with, if a mail program has wrapped it, and its number of lines. The id in a key rules out a wrong join.
+/// The key that `lines` begin with, if a mail program has wrapped it, and its number of lines. The id in a key rules
+/// out a wrong join.
 fn parse_wrapped(lines: &[&str]) -> Option<(VerifierKey, usize)> {
     let mut counts = 2..=lines.len().min(WRAPPED_LINES_MAX);
     counts.find_map(|count| Some((parse_line(&lines[..count].concat()).ok()?, count)))

@@ -1,9 +1,9 @@
-//! Bodies that contain the key of their record. In a collection with personal keys, the leaf of a record has no key. Its
-//! commitment covers key and document together. So nobody can confirm a guess of the key without the salt, and an erasure
-//! of the body removes the key too.
+//! Bodies that contain the key of their record. In a collection with personal keys, the leaf of a record has no key.
+//! Its commitment covers key and document together. So nobody can confirm a guess of the key without the salt, and an
+//! erasure of the body removes the key too.
 //!
-//! Such a body is a CBOR array of the key, as a text, and the document, in the deterministic encoding of RFC 8949 section
-//! 4.2.1.
+//! Such a body is a CBOR array of the key, as a text, and the document, in the deterministic encoding of RFC 8949
+//! section 4.2.1.
 
 use sha2::{Digest, Sha256};
 

@@ -1,5 +1,5 @@
-//! Tests of the protocol between logs and witnesses (C2SP tlog-witness): the request, the decision with its status, and
-//! the cosignatures.
+//! Tests of the protocol between logs and witnesses (C2SP tlog-witness): the request, the decision with its status,
+//! and the cosignatures.
 
 use super::fixture::{self, seed};
 use super::{DATABASE, Log, ORDERS, is_violation, shop_key, shop_keys};
@@ -31,7 +31,7 @@ fn request(log: &Log, old_size: u64, size: u64) -> AddCheckpoint {
     AddCheckpoint { old_size, path, note: log.note(size) }
 }
 
-/// The answer of a witness that knows the database and has cosigned `last`: the status, and the size in the body.
+/// The response of a witness that knows the database and has cosigned `last`: the status, and the size in the body.
 fn answer(request: &AddCheckpoint, last: Option<&Checkpoint>) -> (u16, Option<u64>) {
     let keys = |origin: &str| shop_keys().logs(origin);
     let read = Submission::read(&request.to_string(), keys);

@@ -43,8 +43,8 @@ pub fn author(row: &Object) -> Option<String> {
     })
 }
 
-/// Whether a migration has made `column` differ between two neighbouring revisions. An update cannot add or remove a column, so
-/// the follower only has to list those that a migration has filled or converted.
+/// Whether a migration has made `column` differ between two neighbouring revisions. An update cannot add or remove a
+/// column, so the follower only has to list those that a migration has filled or converted.
 pub fn is_migrated(before: &Object, after: &Object, column: &str) -> bool {
     let knows_it = |row: &Object| {
         !row.is_empty()
@@ -59,7 +59,8 @@ pub fn is_migrated(before: &Object, after: &Object, column: &str) -> bool {
     lists(after, MIGRATED, column) || has_other_columns && knows_it(before) && knows_it(after)
 }
 
-/// The columns that differ between two neighbouring revisions, sorted by name. A deleted row has none, not even its key.
+/// The columns that differ between two neighbouring revisions, sorted by name. A deleted row has none, not even its
+/// key.
 pub fn changed_columns<'a>(before: &'a Object, after: &'a Object) -> Vec<ColumnChange<'a>> {
     let names: BTreeSet<&str> = before.iter().chain(after.iter()).map(|(name, _)| name).collect();
     let change = |name: &'a str| ColumnChange {

@@ -57,7 +57,8 @@ impl Coverage {
         })
     }
 
-    /// The doubts about the states from `first` to `last`. `None` stands for the beginning and the end of the history.
+    /// The warnings about the states from `first` to `last`. `None` stands for the beginning and the end of the
+    /// history.
     pub fn doubts(&self, first: Option<Timestamp>, last: Option<Timestamp>) -> Vec<Doubt> {
         let mut doubts = Vec::new();
         if self.since.is_none_or(|since| first.or(last).is_some_and(|time| time < since)) {
@@ -78,7 +79,8 @@ impl Coverage {
         self.until.is_none_or(|until| now.micros().saturating_sub(until.micros()) > LAG_US_MAX)
     }
 
-    /// Adds to a verdict what a proof of the changes from `first` to `last` lacks. The caller states where the proof ends.
+    /// Adds to a verdict what a proof of the changes from `first` to `last` lacks. The caller states where the proof
+    /// ends.
     pub fn assess(&self, assessment: &mut Assessment, first: Option<Timestamp>, last: Timestamp) {
         for doubt in self.doubts(first, Some(last)) {
             let text = doubt.about("the collection");

@@ -1,5 +1,6 @@
-//! The period file: all leaves of a period with their documents, as a stream of any length. It has a mark, a frame with the head,
-//! frames with runs of leaves, and an empty frame. Each run has its own range proof, so a reader need keep only one of them.
+//! The period file: all leaves of a period with their documents, as a stream of any length. It has a mark, a frame
+//! with the head, frames with runs of leaves, and an empty frame. Each run has its own range proof, so a reader need
+//! keep only one of them.
 //!
 //! `docs/internals/format/period.md` describes every byte.
 
@@ -26,9 +27,9 @@ use crate::proof::{
 pub const STREAM_MARK: &[u8] = b"\x70blockdb/stream@1";
 /// The last bytes of a period file: a frame without content.
 pub const END_FRAME: [u8; 4] = [0; 4];
-/// The content of a frame. There is room for a full run and the largest document.
+/// Limit of the content of a frame. It is enough for a full run and the largest document.
 pub const FRAME_BYTES_MAX: usize = BODY_BYTES_MAX + (8 << 20);
-/// The leaves of a run.
+/// Limit of the leaves of a run.
 pub const RUN_LEAVES_MAX: usize = 4096;
 
 /// Whether these bytes begin like a period file of any version.
@@ -186,7 +187,8 @@ impl StreamSummary {
     }
 }
 
-/// The check of a period file. Its records are genuine as soon as they are passed on. Only [`StreamCheck::finish`] shows that they are all.
+/// The check of a period file. Its records are genuine as soon as they are passed on. Only [`StreamCheck::finish`]
+/// shows that they are all.
 #[derive(Debug)]
 pub struct StreamCheck {
     head: Head,
@@ -195,8 +197,8 @@ pub struct StreamCheck {
 }
 
 impl StreamCheck {
-    /// Checks the content of the first frame with the keys that the caller trusts. Their witnesses and checkpoints are left to a
-    /// [`Reader`](crate::proof::Reader).
+    /// Checks the content of the first frame with the keys that the caller trusts. Their witnesses and checkpoints are
+    /// left to a [`Reader`](crate::proof::Reader).
     pub fn new(frame: &[u8], keys: &VerifierKeys) -> Result<StreamCheck> {
         let head = decode(frame)?;
         let is_whole = head.question.form == Form::History && head.question.as_of_seq.is_none();
@@ -236,7 +238,8 @@ impl StreamCheck {
         Ok(earlier)
     }
 
-    /// Verifies the hashes in the content of a further frame. This is most of the work, and several threads can do it at once.
+    /// Verifies the hashes in the content of a further frame. This is most of the work, and several threads can do it
+    /// at once.
     pub fn verify<'a>(&self, frame: &'a [u8]) -> Result<VerifiedRun<'a>> {
         if has_earlier(frame) {
             return Ok(VerifiedRun { run: None, earlier: self.read_earlier(frame)? });

@@ -1,4 +1,5 @@
-//! Decides what the verified leaves of a period prove. Both forms of its proof pass their leaves through here, in the order of the log.
+//! Decides what the verified leaves of a period prove. Both forms of its proof pass their leaves through here, in the
+//! order of the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Range, RangeInclusive};
@@ -35,7 +36,7 @@ pub(super) struct Tally {
     latest_us: i64,
     /// The records of the period that no erasure has named.
     count: u64,
-    /// By their first position.
+    /// The records without a document, by the first position of each run.
     lacking: BTreeMap<u64, Lacking>,
     erased: Removals,
     erased_earlier: Removals,
@@ -113,7 +114,8 @@ impl Tally {
         Ok(is_record)
     }
 
-    /// Returns whether `leaf` continues the range. It ends at a gap, at a record after `as_of_seq`, or with the first leaf after the period.
+    /// Returns whether `leaf` continues the range. It ends at a gap, at a record after `as_of_seq`, or with the first
+    /// leaf after the period.
     fn extend(&mut self, leaf: &LeafRef<'_>) -> Result<bool> {
         if leaf.seq < self.next_seq {
             return Err(violation("its leaves are not in the order of the log"));
