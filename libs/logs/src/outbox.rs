@@ -129,7 +129,8 @@ impl Outbox {
         } else if !state.is_failing && !state.is_stalled {
             return Ok(false);
         } else if let Some(Item::Dropped(_, dropped)) = state.queue.back_mut() {
-            (dropped.lines, dropped.until) = (dropped.lines + 1, time_of(line)?);
+            dropped.until = time_of(line)?;
+            dropped.lines += 1;
         } else {
             let dropped = Dropped { lines: 1, since: time_of(line)?, until: time_of(line)? };
             self.0.push(&mut state, Item::Dropped(key(), dropped));

@@ -111,7 +111,8 @@ fn arrange(nodes: &mut [Node]) -> Result<Vec<usize>> {
         roots.into_iter().chain(in_cycles).rev().map(|at| (at, 0)).collect();
     while let Some((at, depth)) = stack.pop() {
         if places[at] == usize::MAX {
-            (places[at], next) = (next, next + 1);
+            places[at] = next;
+            next += 1;
             nodes[at].depth = depth;
             nodes[at].lacks_parent = depth == 0 && names_parent[at];
             stack.extend(children[at].iter().rev().map(|child| (*child, depth + 1)));

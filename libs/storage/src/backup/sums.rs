@@ -20,7 +20,11 @@ use bytes::Bytes;
 use super::{List, PART_BYTES, Part, sha256};
 
 /// Length and time of the last change of a file. If both are the same, a large file is taken for unchanged.
-type Stamp = (u64, SystemTime);
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Stamp {
+    bytes: u64,
+    modified: SystemTime,
+}
 
 /// The expected content of a backup folder.
 #[derive(Clone, Debug, Default)]
@@ -87,7 +91,7 @@ impl Sums {
                 continue;
             }
             let length: u64 = known.parts.iter().map(|part| part.bytes).sum();
-            if length != file.stamp.0 || file.matching(&known.parts)? < known.parts.len() {
+            if length != file.stamp.bytes || file.matching(&known.parts)? < known.parts.len() {
                 return Ok(None);
             }
             known.stamp = Some(file.stamp);
@@ -102,7 +106,7 @@ impl Sums {
         let mut next = Sums::default();
         for file in files(folder)? {
             let stamp = Some(file.stamp);
-            let is_large = file.stamp.0 >= PART_BYTES;
+            let is_large = file.stamp.bytes >= PART_BYTES;
             let sums = match self.files.remove(&file.name) {
                 Some(known) if is_large && known.stamp == stamp => {
                     FileSums { is_settled: true, ..known }
@@ -125,7 +129,7 @@ impl FoundFile {
     pub fn matching(&self, parts: &[Sum]) -> Result<usize> {
         let mut offset = 0;
         for (index, part) in parts.iter().enumerate() {
-            let is_within = part.bytes <= (self.stamp.0 - offset).min(PART_BYTES);
+            let is_within = part.bytes <= (self.stamp.bytes - offset).min(PART_BYTES);
             if !is_within || sha256(&read(&self.path, offset, part.bytes)?) != part.sha256 {
                 return Ok(index);
             }
@@ -136,7 +140,7 @@ impl FoundFile {
 
     /// Cuts the file into parts.
     fn parts(&self) -> Result<Vec<Sum>> {
-        let length = self.stamp.0;
+        let length = self.stamp.bytes;
         let parts = (0..length).step_by(PART_BYTES as usize).map(|offset| {
             let bytes = PART_BYTES.min(length - offset);
             Ok(Sum { bytes, sha256: sha256(&read(&self.path, offset, bytes)?) })
@@ -165,7 +169,8 @@ pub(super) fn files(folder: &Path) -> Result<Vec<FoundFile>> {
             } else if own_name != "LOCK" && !own_name.to_string_lossy().ends_with(".tmp") {
                 let inner = path.strip_prefix(folder).unwrap_or(&path).components();
                 let inner: Vec<_> = inner.map(|it| it.as_os_str().to_string_lossy()).collect();
-                let stamp = (metadata.len(), metadata.modified().map_err(failed)?);
+                let modified = metadata.modified().map_err(failed)?;
+                let stamp = Stamp { bytes: metadata.len(), modified };
                 found.push(FoundFile { name: inner.join("/"), path, stamp });
             }
         }

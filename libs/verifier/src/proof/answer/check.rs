@@ -241,11 +241,21 @@ pub struct Checker {
     /// The part of the query's window that no page has shown yet.
     rest: Range<Bound>,
     totals: Totals,
-    /// The entry of a receipt, and whether an erasure would have removed it.
-    expected: Option<(Bound, bool)>,
+    /// The entry of the caller's receipt, if it is in the window.
+    expected: Option<ExpectedEntry>,
+    /// Whether a page has covered the position of this entry without containing it.
     lacks_expected: bool,
     /// The position of the revision that has replaced this entry in an index.
     ended_by: Option<u64>,
+}
+
+/// The map entry that the record of a receipt must have.
+#[derive(Debug)]
+struct ExpectedEntry {
+    /// Its value and its position in the log.
+    bound: Bound,
+    /// Whether an erasure of the record would have removed the entry.
+    is_erasable: bool,
 }
 
 impl Checker {
@@ -369,7 +379,7 @@ impl Checker {
                 return Err(Error::new(Code::Unverified, detail));
             }
             let place = place.filter(|_| leaf.seq < self.claim.statement.end);
-            self.expected = place.map(|place| (place, is_erasable));
+            self.expected = place.map(|place| ExpectedEntry { bound: place, is_erasable });
             return Ok(());
         };
         Err(Error::invalid(format!(
@@ -389,7 +399,7 @@ impl Checker {
         let next = self.continues(page, &entries)?;
         let wanted = results(question, definition, &entries)?;
         let records = self.log.records(page, &wanted, (definition, self.collection))?;
-        if let Some((place, _)) = &self.expected {
+        if let Some(ExpectedEntry { bound: place, .. }) = &self.expected {
             // Older revisions of a key may be skipped, but a newer one must not.
             let entry = Entry { value: &place.bytes, seq: place.seq, by: 0 };
             self.lacks_expected |=
@@ -440,7 +450,7 @@ impl Checker {
 
     /// Fails if pages are missing. Returns the totals, if the answer has this form.
     pub fn finish(&self) -> Result<Option<Totals>> {
-        if let Some((Bound { seq, .. }, is_erasable)) =
+        if let Some(ExpectedEntry { bound: Bound { seq, .. }, is_erasable }) =
             self.expected.as_ref().filter(|_| self.lacks_expected)
         {
             let found = format!(

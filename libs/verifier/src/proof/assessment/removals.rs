@@ -99,7 +99,8 @@ impl Removals {
             is_named(it) && (it.actor.as_deref(), it.reason.as_deref()) == (actor, reason)
         };
         if let Some(known) = self.0.iter_mut().find(is_same) {
-            (known.records, known.last_time) = (known.records.saturating_add(records), time);
+            known.records = known.records.saturating_add(records);
+            known.last_time = time;
             return;
         }
         let is_full = self.0.iter().filter(|it| is_named(it)).count() >= ENTRIES_MAX;
