@@ -1,5 +1,5 @@
-//! Searches the graph for cycles. For each strongly connected component ("tangle") it reports the shortest cycle found
-//! of each kind. It first searches without real-time edges. Components without a result are then searched with them.
+//! Searches the graph for cycles. For each strongly connected component, it reports the shortest cycle found of each
+//! kind. It first searches without real-time edges. Components without a result are then searched with them.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -101,6 +101,7 @@ use Class::{Onward, PredicateReadWrite, ReadWrite, RealTime, WriteRead, WriteWri
 
 /// A search for cycles: a first edge, then a shortest path back to its start.
 struct Search {
+    /// Classes allowed for the first edge.
     first: &'static [Class],
     /// Classes allowed on the path back.
     back: &'static [Class],
@@ -198,9 +199,11 @@ type State = usize;
 struct Walker<'a, 'g, 'h> {
     search: &'a Search,
     tangle: &'a Tangle<'g, 'h>,
+    /// The strongly connected component of each node, using only the edges that are allowed on the path back.
     places: &'a [usize],
     steps_left: usize,
     walks: u32,
+    /// For each state, the number of the last walk that has reached it.
     seen: Vec<u32>,
     lengths: Vec<usize>,
     origins: Vec<(State, Option<&'g Edge<'h>>)>,

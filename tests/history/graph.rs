@@ -197,7 +197,7 @@ impl<'h> Graph<'h> {
         reason: Reason<'h>,
     ) {
         let Some(chain) = chain else { return };
-        // A value without a place was rolled back or never written. `reads.rs` reports it.
+        // A value without a position was rolled back or never written. `reads.rs` reports it.
         let Some(place) = value.map_or(Some(0), |value| chain.place(value)) else { return };
         let before = chain.at(place);
         let reason = Reason { before, ..reason };

@@ -32,8 +32,8 @@
 //! - **Real time**: a transaction that ended before another began comes before it. Cycles that need such an edge are
 //!   reported as real-time violations: they break strict serializability, not serializability. A process runs one
 //!   operation at a time, so real time includes the order within a process.
-//! - A transaction **without an answer** counts as committed if a committed transaction read one of its writes, or if a
-//!   version is missing that no other transaction can have written. Otherwise it counts as not executed.
+//! - A transaction **without a response** counts as committed if a committed transaction read one of its writes, or if
+//!   a version is missing that no other transaction can have written. Otherwise it counts as not executed.
 //! - The reads of a transaction that was **rolled back** are not checked.
 //!
 //! Every reported anomaly is real, because the checker guesses no edge. It can miss anomalies if there are too few
@@ -44,23 +44,23 @@
 //! # A workload
 //!
 //! All threads share one [`Recorder`]. Each attempt of a transaction has its own [`Recording`], which begins before the
-//! first call and ends after the last answer. Each document carries a token from the recorder. The token identifies the
-//! writer even if it was rolled back or never got an answer.
+//! first call and ends after the last response. Each document carries a token from the recorder. The token identifies
+//! the writer even if it was rolled back or never got a response.
 //!
 //! ```ignore
-//! let recorder: Recorder<Document> = Recorder::new();
+//! let recorder: HistoryRecorder<Document> = HistoryRecorder::new();
 //! // On each thread, with its own process number, for each attempt:
 //! let mut seen = recorder.begin(process);
 //! let mut txn = db.begin()?;
 //! match txn.get("accounts", "alice")? {
 //!     Some(record) => seen.read("accounts", "alice", (record.revision, token_of(&record))),
-//!     None => seen.read("accounts", "alice", Found::NOTHING),
+//!     None => seen.read("accounts", "alice", RecordedRead::ABSENT),
 //! }
-//! let found = txn.find("accounts", group_is_3)?;          // (key, Found) of each record
+//! let found = txn.find("accounts", group_is_3)?;          // (key, RecordedRead) of each record
 //! seen.predicate("accounts", "group = 3", found, |_, document| group_of(document) == 3);
 //! let token = recorder.token();
 //! let document = doc! { "token": token, "group": 3 };
-//! seen.write("accounts", "alice", token, document.clone());   // before the call, which may never be answered
+//! seen.write("accounts", "alice", token, document.clone());   // before the call, which may never get a response
 //! txn.put("accounts", "alice", document)?;
 //! match txn.commit() {
 //!     Ok(records) => seen.committed(&revisions_of(&records)),  // of the writes, in order
@@ -116,7 +116,7 @@ pub enum Op {
         key: String,
         /// The value written.
         value: i64,
-        /// The version number; `None` if the write was not answered.
+        /// The version number; `None` if the write got no response.
         version: Option<u64>,
     },
     /// Read a register. `seen` is `None` if the key was absent.
@@ -158,7 +158,7 @@ pub enum End {
     Committed,
     /// It was refused or rolled back, and had no effect.
     Aborted,
-    /// No answer arrived.
+    /// No response arrived.
     Unknown,
 }
 

@@ -8,7 +8,7 @@
 //! | `p1(x+5)`, `l1(x=4,5)`, `l1(x=)` | T1 appends 5 to list x; reads it whole; finds it empty |
 //! | `q1(a..n 0..9: x=5, y=6)` | T1 selects keys from a to before n, values 0 to 9: x and y |
 //! | `q1(a..n 0..9: x=5; z=77)` | the same, and the read also examined z, which did not match |
-//! | `c1`, `a1`, `u1` | T1 commits; aborts; gets no answer |
+//! | `c1`, `a1`, `u1` | T1 commits; aborts; gets no response |
 //!
 //! A transaction begins with its first operation and ends with its last word. Each word is one tick of the clock.
 

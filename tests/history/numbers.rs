@@ -1,5 +1,5 @@
 //! Version numbers. The database numbers the revisions of each key from 1, without gaps, and returns the number with
-//! each write and read. A missing number therefore belongs to a write whose answer was lost.
+//! each write and read. A missing number therefore belongs to a write whose response was lost.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -15,7 +15,7 @@ pub(super) struct Spare {
     pub value: i64,
 }
 
-/// Writes that must have taken effect although they were not answered. The version is given if only one is possible.
+/// Writes that must have taken effect although they got no response. The version is given if only one is possible.
 pub(super) type Concluded<'h> = HashMap<(&'h str, i64), Option<u64>>;
 
 /// The mapping between values and version numbers of registers.

@@ -2,11 +2,12 @@
 //!
 //! All threads share one recorder. Each attempt of a transaction has its own [`Recording`]. Timestamps come from one
 //! shared counter, so a transaction that begins after another has ended has a later timestamp. A recording must
-//! therefore begin before the transaction's first call and end after its last answer.
+//! therefore begin before the transaction's first call and end after its last response.
 //!
 //! A version is identified by the revision of its key, which the database assigns at commit, and by a token that the
-//! workload takes from the recorder and stores in the document. The revision alone is sufficient if every writer got an
-//! answer. With the token, the checker also recognises reads of versions that were rolled back or never answered.
+//! workload takes from the recorder and stores in the document. The revision alone is sufficient if every writer got a
+//! response. With the token, the checker also recognises reads of versions that were rolled back or never
+//! acknowledged.
 
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
@@ -71,12 +72,19 @@ struct Ended<D> {
     span: (u64, u64),
 }
 
+/// The state that all clones of a recorder share.
 struct Shared<D> {
+    /// A logical clock for the start and the end of attempts.
     moments: AtomicU64,
+    /// The id of the next attempt.
     ids: AtomicU64,
+    /// The next token for a document or a list element.
     tokens: AtomicI64,
+    /// The number of attempts that have begun and not ended.
     open: AtomicUsize,
+    /// Each written document by its token. Predicates test these documents.
     documents: Mutex<HashMap<i64, D>>,
+    /// The attempts that have ended. This lock and that of `documents` are never held together.
     ended: Mutex<Vec<Ended<D>>>,
 }
 

@@ -17,8 +17,8 @@
 //!
 //! If none of them decides, the key is undecided and nothing is concluded.
 //!
-//! A write that was never answered may have taken effect, where versions are missing or after the last version. If it
-//! does not match, it can form a separate run there, and only a reader that saw it can confirm it.
+//! A write that was never acknowledged may have taken effect, where versions are missing or after the last version. If
+//! it does not match, it can form a separate run there, and only a reader that saw it can confirm it.
 
 use std::collections::{HashMap, HashSet};
 use std::ops::Bound;
@@ -51,7 +51,7 @@ struct Selection<'h> {
 #[derive(Clone, Copy, Debug)]
 struct Run {
     begin: Spot,
-    /// The place of the matching version that follows.
+    /// The position of the matching version that follows.
     next: Option<usize>,
 }
 
@@ -181,7 +181,7 @@ struct Reader<'a, 'h> {
     history: &'h History,
     versions: &'a Versions<'h>,
     index: usize,
-    /// The places of the versions that it read of keys, before it wrote them.
+    /// The position of the version that it read of each key, before it wrote this key.
     places: HashMap<&'h str, usize>,
     /// All keys that it writes.
     writes: HashSet<&'h str>,
@@ -304,6 +304,7 @@ impl<'h> Reader<'_, 'h> {
 
     fn read(&self, graph: &mut Graph<'h>, read: &Read<'_, 'h>, doubts: &mut Doubts) {
         let Read { op, predicate, selection, .. } = read;
+        // A selected record counts as a read by key.
         for (&key, seen) in &read.matched {
             if !self.own.contains(key) {
                 let how = How::Selected(predicate.description());
@@ -312,6 +313,7 @@ impl<'h> Reader<'_, 'h> {
                 graph.read(self.index, chain, Some(seen.value), reason);
             }
         }
+        // The reader precedes the writer of each key with one run that it has missed.
         let mut left_out: Vec<usize> = Vec::new();
         for key in read.matched.keys().chain(&self.own) {
             left_out.extend(selection.leaves.get(key));
@@ -332,6 +334,7 @@ impl<'h> Reader<'_, 'h> {
             let edge = selection.edge(predicate, node, Class::PredicateReadWrite, *op);
             graph.add(self.index, edge);
         }
+        // For a missed key with several runs, the run that was seen must be determined first.
         for (key, runs) in &selection.moving {
             let seen = read.matched.contains_key(key) || self.own.contains(key);
             if seen {
@@ -435,7 +438,7 @@ impl<'h> Reader<'_, 'h> {
     }
 }
 
-/// Returns the last run that begins at or before a spot.
+/// Returns the last run that begins at or before `point`.
 fn around(runs: &[Run], spot: Spot) -> Option<Run> {
     runs.iter().rfind(|run| run.begin <= spot).copied()
 }

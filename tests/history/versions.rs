@@ -43,12 +43,12 @@ pub(super) struct Chain {
 }
 
 impl Chain {
-    /// Returns the place of the version with this value.
+    /// Returns the position of the version with this value.
     pub fn place(&self, value: i64) -> Option<usize> {
         self.places.get(&value).copied()
     }
 
-    /// Returns the version at a place. Place 0 means absence.
+    /// Returns the version at a position. Position 0 means absence.
     pub fn at(&self, place: usize) -> Option<Version> {
         self.versions.get(place.checked_sub(1)?).copied()
     }
@@ -128,6 +128,7 @@ impl<'h> Versions<'h> {
 
     /// Orders each list by the longest one that a committed transaction read. Every other list read must be a prefix.
     fn order_lists(&mut self, history: &'h History, appended: &Writers<'h>, report: &mut Report) {
+        // Find the longest read of each list.
         let mut longest: BTreeMap<&str, (&[i64], u64)> = BTreeMap::new();
         for (index, transaction) in history.transactions.iter().enumerate() {
             for op in &transaction.ops {
@@ -152,6 +153,7 @@ impl<'h> Versions<'h> {
                 }
             }
         }
+        // This read gives the order of its elements.
         for (key, (elements, reader)) in longest {
             let distinct: BTreeSet<&i64> = elements.iter().collect();
             if distinct.len() < elements.len() {
@@ -166,6 +168,7 @@ impl<'h> Versions<'h> {
                 }
             }
         }
+        // Elements that no transaction has read follow in unknown order.
         for (index, transaction) in history.transactions.iter().enumerate() {
             for op in &transaction.ops {
                 let Op::Append { key, element } = op else { continue };
@@ -214,7 +217,7 @@ fn writers<'h>(history: &'h History, report: &mut Report, lists: bool) -> Writer
     writers
 }
 
-/// The versions of all registers, as reported and as concluded.
+/// The versions of all registers, as reported and as inferred.
 struct Told<'h> {
     committed: Vec<bool>,
     numbers: Numbers<'h>,

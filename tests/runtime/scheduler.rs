@@ -31,14 +31,19 @@ struct SpawnedTask {
     waker: Waker,
 }
 
+/// The state that the mutex of [`Scheduler`] guards.
 struct Agenda {
+    /// The virtual time.
     now: SimInstant,
+    /// Seeds the random generators of the tasks.
     random: StdRng,
     /// The number of the newest task or timer.
     last_number: u64,
     /// All unfinished tasks except the running one.
     tasks: BTreeMap<u64, SpawnedTask>,
+    /// The ids of the tasks that can run, in the order in which they were woken.
     woken: VecDeque<u64>,
+    /// The waker of each pending timer, in the order in which the timers fire.
     timers: BTreeMap<TimerId, Waker>,
 }
 

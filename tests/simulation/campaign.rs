@@ -49,14 +49,18 @@ pub struct Campaign {
     /// Run only this crash.
     pub crash: Option<String>,
     clock: RealClock,
+    /// The sum of the counts that successful cases have returned.
     judged: AtomicU64,
+    /// The number of calls of `run_case`. It gives each running case a unique key.
     begun: AtomicU64,
+    /// Shared with the watchdog thread.
     running: Arc<Running>,
+    /// The report of each failed case.
     failures: Mutex<Vec<String>>,
     failures_max: usize,
 }
 
-/// The cases that run at present: when each began, and the command that repeats it.
+/// The cases that run at present, by their number.
 #[derive(Default)]
 struct Running(Mutex<BTreeMap<u64, (u64, String)>>);
 

@@ -1,5 +1,5 @@
 //! The states that a crash may leave: everything that is certainly on disk, then a prefix of the later acknowledged
-//! effects (none in mode `sync`), then possibly one call that was never answered.
+//! effects (none in mode `sync`), then possibly one call that was never acknowledged.
 
 use blockdb::{BlockInfo, Durability};
 
@@ -13,15 +13,15 @@ pub struct History {
     /// Acknowledged effects that may not be on disk yet, in commit order. Only the modes `interval` and `none` have
     /// any.
     pub after: Vec<Effect>,
-    /// Calls since the last acknowledged one that had no answer or returned an error. At most one of them may have
+    /// Calls since the last acknowledged one that had no response or returned an error. At most one of them may have
     /// taken effect, and of that one possibly only a prefix of its log entries.
     pub doubts: Vec<Vec<Effect>>,
     /// The state before the last acknowledged log entry.
     pub before_last: Model,
     /// Whether the database was ever opened. Before that it may not exist.
     pub exists: bool,
-    /// The numbers of the master keys that may open the database. There are two while a change of the key has no answer,
-    /// and none if the process has no master key.
+    /// The numbers of the master keys that may open the database. There are two while a change of the key has no
+    /// response, and none if the process has no master key.
     pub masters: Vec<u8>,
     /// Whether the encryption of all files was acknowledged.
     pub is_encrypted: bool,

@@ -8,7 +8,7 @@ use blockdb::internals::disk::simulated::{Op, SimDisk};
 
 use super::history::History;
 
-/// One point in time of a session.
+/// A point in a session at which the process could crash. Reports call it a *moment*.
 #[derive(Clone)]
 pub struct Moment {
     /// Its number within the recording.
@@ -42,13 +42,20 @@ impl fmt::Display for Moment {
     }
 }
 
+/// The state that the clones of a recorder share under one mutex.
 #[derive(Default)]
 struct Recording {
+    /// The history that the session has last published.
     history: Arc<History>,
+    /// The index of the current step of the script.
     step: usize,
+    /// The number of crash points so far, including those that are not kept.
     count: u64,
+    /// If this is set, only the crash point with this number is kept.
     only: Option<u64>,
+    /// Whether no crash point is kept.
     count_only: bool,
+    /// The crash points that were kept.
     moments: Vec<Moment>,
 }
 

@@ -92,7 +92,7 @@ pub enum Step {
     Background,
     /// Creates a restart point and recycles the log before it.
     RestartPoint,
-    /// `settle`.
+    /// Calls `Db::settle`, which also makes all acknowledged writes durable.
     Settle,
     /// Advances the time.
     Elapse {

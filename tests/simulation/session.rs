@@ -1,5 +1,5 @@
 //! Runs steps on one machine, in one process after another, and records their effects. Effects are in doubt before a
-//! call, and acknowledged after its answer.
+//! call, and acknowledged after its response.
 
 use blockdb::{
     BlockInfo, Code, Collection, CollectionOptions, Db, EraseOptions, Error, InsertMany, OnError,
@@ -199,7 +199,7 @@ impl Session {
         }
     }
 
-    /// Compares an answer with the plan. The first `known` effects are already acknowledged.
+    /// Compares a response with the plan. The first `known` effects are already acknowledged.
     fn conclude(
         &mut self,
         db: &Db,
@@ -223,7 +223,7 @@ impl Session {
         outcome
     }
 
-    /// Makes the call and checks its answer. Records are acknowledged for each call or batch.
+    /// Makes the call and checks its response. Records are acknowledged for each call or batch.
     fn call(&mut self, db: &Db, step: &Step, plan: &Plan) -> Result<Result<(), Error>, String> {
         match step {
             Step::Create { name, settings } => {

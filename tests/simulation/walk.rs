@@ -1,5 +1,5 @@
 //! A random walk: calls in any order and with any options, and crashes between and within calls. After each step it
-//! reads from the database in one of several ways. Every answer must match the model.
+//! reads from the database in one of several ways. Every response must match the model.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;

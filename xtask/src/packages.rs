@@ -27,8 +27,8 @@ impl Packages {
         Ok(Packages { stamp: folder.join("installed"), folder, pins })
     }
 
-    /// Runs `steps` in an empty folder if the packages are not installed yet. `with` describes further inputs whose
-    /// change requires a new installation.
+    /// Runs `steps` in an empty folder if the packages are not installed yet. `cache_key` describes further inputs
+    /// whose change requires a new installation.
     fn install(
         &self,
         with: &str,

@@ -1,4 +1,4 @@
-//! Answers, which prove that nothing was left out: the calls of a collection, and the offline check.
+//! Completeness proofs, called answers: the calls of a collection, and the offline check.
 
 use blockdb::{
     AnswerOptions, Auditor, CheckedAnswer, Document, FindVerifiedOptions, ProveFindOptions,

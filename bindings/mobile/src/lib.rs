@@ -13,8 +13,8 @@
 //!   Reports are JSON objects too.
 //! - **Every call blocks.** The Kotlin and Swift layers run it on a thread that may block. A caller that is cancelled
 //!   awaits its write, which happens completely or not at all.
-//! - **Waiting needs no thread.** A call that would wait for a lock or for news returns instead, and runs again when its
-//!   wait has ended (`turn.rs`). If it is cancelled meanwhile, it has no effect.
+//! - **Waiting needs no thread.** A call that would wait for a lock or for new records returns instead, and runs again
+//!   when its wait has ended (`turn.rs`). If it is cancelled meanwhile, it has no effect.
 
 mod answer;
 mod catalogue;

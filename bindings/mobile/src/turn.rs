@@ -1,4 +1,4 @@
-//! Calls that need no thread while they wait for a lock or for news.
+//! Resumable calls, which need no thread while they wait for a lock or for new records. `NativeTurn` is one such call.
 
 use blockdb::api::calls::Turn;
 

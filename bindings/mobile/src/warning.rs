@@ -1,4 +1,4 @@
-//! Passes warnings to the app. Those about the values that a query has left out are passed once for each field.
+//! Passes warnings to the app. Those about the values that a query has skipped are passed once for each field.
 
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 use blockdb::{Collection, Records, Tally};
 use parking_lot::Mutex;
 
-/// The fields that are remembered. When there are more, all are reported again.
+/// Maximum number of fields whose warnings are remembered. When there are more, all are reported again.
 const FIELDS_MAX: usize = 1000;
 
 /// Gets the warnings of all databases, on any thread.
@@ -44,7 +44,7 @@ impl Verified {
         self.0.take_proof_warnings().into_iter().for_each(warn);
     }
 
-    /// Each page of `records` can add warnings.
+    /// Reports new warnings while `records` is read, because each page can add some.
     pub fn during(self, mut records: Records) -> Records {
         Box::new(std::iter::from_fn(move || {
             let next = records.next();
@@ -60,7 +60,7 @@ impl Drop for Verified {
     }
 }
 
-/// Reports the entries of its tally when it is dropped.
+/// Collects the values that a query skips, and reports them as warnings when it is dropped.
 #[derive(Default)]
 pub struct Warnings(pub Tally);
 

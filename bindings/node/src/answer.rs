@@ -124,7 +124,7 @@ impl Items {
 }
 
 impl Answer {
-    /// The response with the entries of `tally` as warnings.
+    /// Puts the collected `warnings` in front of an encoded response.
     pub fn warning_of(self, tally: &Tally) -> Self {
         match (self, tally.take()) {
             (Answer::Bytes(bytes), entries) if !entries.is_empty() => {

@@ -3,14 +3,14 @@
 //! ```text
 //!   JavaScript ── request: CBOR items ──▶ Handle::call ─────────────────▶ operations ──▶ blockdb::Db
 //!                                   └───▶ Handle::send ──▶ own thread ──▶     (one table for both)
-//!              ◀── answer: CBOR items, or another handle ─────────────────────┘
+//!              ◀── response: CBOR items, or another handle ───────────────────┘
 //! ```
 //!
 //! Requests and responses are bytes. Both sides use the canonical encoding of documents, so fields are not converted
 //! individually through Node-API, and all values keep their types. In responses, field names are replaced by shape
 //! numbers (`shapes.rs`). `call` runs on the calling thread, for `blockdb/sync`. `send` runs on another thread, so
-//! that the event loop is not blocked, and needs none while it waits for a lock or for news. A short call to a server needs no
-//! thread at all. All run the same operations, each of which is one call of the engine's API.
+//! that the event loop is not blocked. It needs no thread while it waits for a lock or for new records. A short call
+//! to a server needs no thread at all. All run the same operations, each of which is one call of the engine's API.
 
 mod answer;
 mod operations;

@@ -26,6 +26,7 @@ type Answers =
 /// Receives the responses for one JavaScript thread. Dropping it stops all requests, because a worker thread can be terminated.
 #[napi]
 pub struct Port {
+    // The JavaScript callback that receives the responses.
     answers: Arc<Answers>,
     /// The requests without a response, by their id.
     calls: Arc<Mutex<HashMap<u32, Call>>>,

@@ -1,4 +1,4 @@
-//! Checks answers without a database.
+//! Checks completeness proofs, called answers, without a database.
 
 use blockdb::proof::{CheckOptions, VerifierKeys};
 use blockdb::{AnswerOptions, Auditor, CheckedAnswer, Document, Timestamp};
@@ -12,7 +12,7 @@ use crate::record::Record;
 use crate::value;
 use crate::wait::quick;
 
-/// Converts the filter of a question.
+/// Converts the filter of a query.
 pub fn filter(given: &Bound<'_, PyAny>) -> PyResult<Document> {
     let filter = value::filter("filter", given);
     filter.and_then(|filter| Document::from_value(&filter)).or_raise(given.py())

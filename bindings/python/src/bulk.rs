@@ -49,6 +49,7 @@ pub struct Bulk {
     batch: usize,
     /// Whether a batch ends early if its items come slowly.
     splits: bool,
+    /// Whether invalid items are skipped. Otherwise the first one ends the insert.
     skip: bool,
 }
 
@@ -74,7 +75,7 @@ impl Bulk {
         batch: Option<usize>,
         skip: bool,
     ) -> PyResult<Self> {
-        // The items of a list are all there, however long they take on a busy machine.
+        // A list has all its items ready, so its batches are not split, even on a busy machine.
         let splits = batch.is_none() && !items.hasattr("__len__")?;
         let batch = batch.unwrap_or(InsertMany::default().batch).max(1);
         let items = argument::items("items", items)?.unbind();
@@ -106,6 +107,7 @@ impl Bulk {
         let mut source =
             Source { items, model, batch, open, skip, is_cancelled, taken: 0, refused };
         let (answer, answers) = channel();
+        // Start the writing thread.
         let running = running(py)?;
         begin(move || {
             let options = InsertMany { batch, on_error };
@@ -115,6 +117,7 @@ impl Bulk {
             let _ = answer.send(running.within(insert));
         })
         .or_raise(py)?;
+        // Convert the items on this thread, and discard an incomplete batch after an error.
         let drawn = source.give_all(py, &give);
         source.open.lock().clear();
         drop(give);
@@ -125,6 +128,7 @@ impl Bulk {
             }
             drawn => drawn,
         };
+        // Wait for the writing thread, and combine the results of both threads.
         let done = await_answer(py, answers, None)?.expect("waited for without a limit");
         match (drawn, done) {
             // The error of the writing thread concerns earlier items.
@@ -156,7 +160,7 @@ impl Open {
     }
 }
 
-/// The side of the writing thread.
+/// Receives batches on the writing thread.
 struct Taker {
     /// Receives the complete batches from the caller's thread.
     batches: Receiver<Vec<Keyed>>,
@@ -175,7 +179,7 @@ impl Taker {
             Ok(batch) => (batch, false),
             Err(RecvTimeoutError::Disconnected) => return None,
             Err(RecvTimeoutError::Timeout) => {
-                // With this lock no later batch begins, so one that has just arrived keeps its place.
+                // This lock keeps a later batch from beginning, so a batch that has just arrived stays in order.
                 let mut open = self.open.lock();
                 match self.batches.try_recv() {
                     Ok(batch) => (batch, false),
@@ -198,6 +202,7 @@ enum Stop {
     Refused(Error),
 }
 
+/// Converts the items to batches on the caller's thread.
 struct Source<'py> {
     /// Whether nothing waits for the result. The remaining items are not inserted then.
     is_cancelled: &'py AtomicBool,
@@ -254,7 +259,7 @@ impl Source<'_> {
         self.open.lock().reserve(self.batch.min(4096));
         while count < self.batch && bytes < BATCH_BYTES_MAX / 2 {
             let Some(next) = ending::call_back(py, || self.items.next()) else { break };
-            // Without a taker, the writing thread has ended with an error.
+            // If the consumer was dropped, the writing thread has ended with an error.
             if self.is_cancelled.load(Ordering::Relaxed) || Arc::strong_count(&self.open.0) == 1 {
                 break;
             }

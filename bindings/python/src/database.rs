@@ -42,7 +42,7 @@ pub struct Home {
     syncs: bool,
     /// Number of open transactions. A write may have to wait for their locks.
     pub transactions: AtomicUsize,
-    /// How a forked process gets its own.
+    /// Opens the database again in a forked process.
     origin: Arc<Origin>,
 }
 

@@ -17,7 +17,7 @@ use pyo3::prelude::*;
 const WAIT_MAX: Duration = Duration::from_secs(2);
 /// How long other threads pause in [`call_back`]. The pause has an end, because a later exit function may join them.
 const PAUSE: Duration = Duration::from_secs(4);
-/// Interval at which the main thread looks for other threads.
+/// Interval at which the main thread checks whether other threads still run Python code.
 const LOOK: Duration = Duration::from_millis(1);
 
 /// Whether the interpreter ends soon.

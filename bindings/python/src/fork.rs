@@ -84,8 +84,11 @@ type Renew<T> = fn(&T) -> blockdb::Result<Arc<T>>;
 
 /// A value that can only be used in the process that created it.
 pub struct Owned<T: Send + Sync> {
+    /// The value of the creating process. It is `None` only during `drop`.
     value: Option<Arc<T>>,
+    /// The fork generation in which `value` was created.
     forks: u64,
+    /// Creates the replacement for `value` in a forked process.
     renew: Renew<T>,
     /// The value of a forked process.
     renewed: OnceLock<Box<Owned<T>>>,

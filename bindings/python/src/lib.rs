@@ -7,8 +7,8 @@
 //!                            │ error: code ⇄ exception    │
 //!                            ├ arrow: records ⇒ record batches
 //!                            ├ wait: releases the interpreter, so that threads and Ctrl-C work
-//!                            ├ port: returns results to event loops
-//!                            └ ending: keeps threads out of Python while the interpreter ends
+//!                            ├ event_loop: returns results to event loops
+//!                            └ shutdown: keeps threads out of Python while the interpreter ends
 //! ```
 
 #![allow(

@@ -10,7 +10,7 @@ use blockdb::{Code, Db, Error, Result};
 use crate::database::Home;
 use crate::fork::forks;
 
-/// The origin of a database handle and of the collections that were taken from it.
+/// Reopens a database after a fork. A database handle shares it with its collections.
 pub struct Origin {
     /// Opens the database in a forked process. It runs while `state` is locked.
     open: Box<dyn Fn() -> Result<Db> + Send + Sync>,
@@ -22,7 +22,7 @@ pub struct Origin {
 struct State {
     /// Set by `close`. Later forks inherit it, and do not open the database.
     is_closed: bool,
-    /// The database of a forked process, with its number of forks.
+    /// The database of a forked process, with the fork generation in which it was opened.
     renewed: Option<(u64, Weak<Home>)>,
 }
 
@@ -65,7 +65,7 @@ impl Origin {
         Ok(home)
     }
 
-    /// Notes that the handle is closed, also for later forks. Returns the result of [`Origin::home`], if this process has one.
+    /// Marks the handle as closed, also for later forks. Returns the database that this process has reopened, if any.
     pub fn close(&self) -> Option<Arc<Home>> {
         let mut state = self.state();
         state.is_closed = true;

@@ -38,7 +38,7 @@ pub struct Answer {
     /// For a query outside of transactions: whether its database is embedded.
     is_embedded: Option<bool>,
     style: Style,
-    /// Receives what a query leaves out.
+    /// Collects warnings about the values that a query skips.
     tally: Tally,
 }
 
@@ -53,7 +53,8 @@ impl Answer {
         Answer { tally, ..self }
     }
 
-    /// Names the limit of the query. If it is small, the first page has room for one more record, and so finds the end.
+    /// Sets the limit of the query. If it is small, the first page tries to read one more record, and so finds the
+    /// end.
     pub fn limited_to(self, limit: Option<u64>) -> Self {
         Answer { limit, ..self }
     }
@@ -70,7 +71,7 @@ impl Answer {
         }
     }
 
-    /// Names the collection of the records. `fields` are those that the documents have; all if there are none.
+    /// Sets the collection of the records. `fields` are those that the documents have; all if there are none.
     pub fn of_collection(self, collection: &Collection, fields: Vec<String>) -> Self {
         Answer { collection: Some(Owned::new(collection.clone())), fields, ..self }
     }
@@ -171,11 +172,13 @@ pub struct Pages {
     style: Style,
 }
 
+/// The position in a result. `Pages` holds its mutex while it reads a page.
 struct Source {
     begin: Arc<Begin>,
     limit: Option<u64>,
     /// `None` before the first page. Beginning may have to wait for a lock, and is then repeated.
     records: Option<Shown>,
+    /// The size of the next page. It grows with each page.
     page_records: usize,
     has_ended: bool,
     /// The error that ended the last page early. The next call returns it.

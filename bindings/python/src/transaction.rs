@@ -62,7 +62,7 @@ pub fn running(py: Python<'_>) -> PyResult<Running> {
         static INSIDE: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
         for each in INSIDE.import(py, "blockdb._green", "inside")?.call0()?.try_iter()? {
             let each = each?.cast_into::<Transaction>()?;
-            // One of a parent process has no locks here.
+            // A transaction of a parent process holds no locks in this process.
             if let Ok(own) = each.get().0.get() {
                 running = running.within(|| own.session.inside());
             }

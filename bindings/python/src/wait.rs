@@ -1,9 +1,10 @@
 //! Makes calls that may block, without holding the interpreter, so that other Python threads can run. A handle either
 //! returns results, or futures for `blockdb.aio` (`port.rs`).
 //!
-//! A call on one record, or a short query, runs on the caller's thread. When it has to wait for a lock or a server, it returns, and runs again
-//! after the wait (`core/src/host/suspension.rs`). Meanwhile the thread handles signals, or lets other greenlets of gevent run.
-//! Other calls can work for a long time. They run on another thread if the caller's has such duties, or for a timeout.
+//! A call on one record, or a short query, runs on the caller's thread. When it has to wait for a lock or a server, it
+//! returns, and runs again after the wait (`core/src/host/suspension.rs`). Meanwhile the thread handles signals, or
+//! lets other greenlets of gevent run. Other calls can work for a long time. They run on another thread if they have a
+//! timeout, or if the caller's thread handles signals or greenlets.
 //!
 //! So Ctrl-C raises `KeyboardInterrupt` immediately. A call that waits for a lock then ends. Otherwise it continues to its
 //! end, so a write happens completely or not at all. Timeouts work in the same way.
@@ -63,7 +64,7 @@ pub enum Style {
 }
 
 impl Style {
-    /// The style of `blockdb.aio`, if `awaited`.
+    /// Returns the mode of `blockdb.aio` if `awaited` is set.
     pub fn of(awaited: bool) -> Self {
         if awaited { Style::Awaited } else { Style::Blocking }
     }
@@ -82,7 +83,7 @@ impl Style {
         }
     }
 
-    /// Makes a call that does little work, but can wait for a lock, for news or for a server.
+    /// Makes a call that does little work, but can wait for a lock, for new records or for a server.
     pub fn brief<T: Reply>(
         self,
         py: Python<'_>,
@@ -155,7 +156,7 @@ fn wait<T: Send + 'static>(
         return in_place(py, act);
     }
     let (give, take) = channel();
-    // After a timeout or a signal, nothing takes the answer.
+    // After a timeout or a signal, nothing receives the result.
     let call = running(py)?.within(|| calls().start(act, move |answer| drop(give.send(answer))));
     let answer = await_answer(py, take, timeout_ms);
     if !matches!(answer, Ok(Some(_))) {

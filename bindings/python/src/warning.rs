@@ -5,7 +5,7 @@ use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 
-/// A result that emits the entries of a tally as warnings when it reaches Python.
+/// A result that emits the collected warnings when it reaches Python.
 pub struct Warned<T>(pub T, pub Tally);
 
 impl<'py, T: IntoPyObject<'py>> IntoPyObject<'py> for Warned<T> {

@@ -1,4 +1,4 @@
-//! `checkAnswer` of `node/verifier`: the question that its options expect, and the encoding of its result.
+//! `checkAnswer` of `node/verifier`: the query that its options expect, and the encoding of its result.
 
 use minicbor::Encoder;
 

@@ -122,7 +122,7 @@ impl Options {
     }
 }
 
-/// Refuses a signing key in the place of verifier keys. `name` is that place in the message.
+/// Refuses a signing key where verifier keys are expected. `name` is the name of that input in the message.
 pub fn refuse_secret(text: &str, name: &str) -> Result<()> {
     if VerifierKeys::has_secret(text) {
         return Err(Error::invalid(format!(

@@ -1,4 +1,4 @@
-//! The part of a page's report about an answer: its question, and up to where it is complete.
+//! The part of a page's report about an answer: its query, and up to where it is complete.
 
 use serde::Serialize;
 

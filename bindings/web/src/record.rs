@@ -39,7 +39,7 @@ pub struct Record {
     pub replaces: Option<String>,
 }
 
-/// A revision of a followed row.
+/// A revision of a row that change data capture has copied from another database.
 struct Revised {
     seq: u64,
     prev_seq: Option<u64>,

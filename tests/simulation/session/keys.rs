@@ -27,7 +27,7 @@ impl Session {
         Ok(Outcome::Done)
     }
 
-    /// Changes the master key. Until the answer arrives, the earlier or the new one opens the database.
+    /// Changes the master key. Until the response arrives, the earlier or the new one opens the database.
     pub(super) fn change_key(&mut self, db: &Db, master: u8) -> Outcome {
         // A fault may have ended the encryption before it had any effect. An operator would then repeat it.
         if db.database().encryptor().status().is_ok_and(|status| !status.is_encrypted)

@@ -11,7 +11,7 @@ use crate::simulation::script::TransactionWrite;
 
 impl Session {
     /// Runs one whole transaction. Its id is known from the beginning, and also identifies the records of a commit that
-    /// was never answered.
+    /// was never acknowledged.
     pub(super) fn transaction(
         &mut self,
         db: &Db,

@@ -15,6 +15,7 @@ pub struct Server {
     pub url: String,
     /// The log lines until the server accepted requests.
     pub beginning: String,
+    /// The later log lines. The thread `reader` appends to them.
     log: Arc<Mutex<String>>,
     /// The thread that fills `log`. It ends with the process.
     reader: Option<JoinHandle<()>>,

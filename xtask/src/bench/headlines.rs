@@ -1,4 +1,4 @@
-//! The headline figures: rows of the measured tables, each compared with the fastest peer of its row.
+//! The headline results: rows of the measured tables, each compared with the fastest competing engine (peer).
 
 use anyhow::Context;
 

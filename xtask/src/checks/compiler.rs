@@ -62,7 +62,7 @@ pub fn environment(lints: Lints) -> anyhow::Result<[(&'static str, OsString); 5]
     Ok([
         ("RUSTC_WORKSPACE_WRAPPER", copy.into()),
         ("CLIPPY_ARGS", CLIPPY_ARGS.into()),
-        // These builds are rarely repeated. What makes the next one shorter would make this one longer.
+        // These builds are rarely repeated, and incremental compilation slows down the first one.
         ("CARGO_INCREMENTAL", "0".into()),
         (TARGET, workspace::target().into()),
         (LINTS, if lints == Lints::Later { "later" } else { "now" }.into()),

@@ -10,7 +10,7 @@ use std::path::Path;
 
 /// A crate that is compiled again without some of its features.
 struct Variant {
-    /// Its name, and whether it is a program.
+    /// The name of the crate. The engine and the command share theirs, so `is_program` distinguishes them.
     name: &'static str,
     is_program: bool,
     features: &'static [&'static str],
@@ -90,7 +90,7 @@ pub fn checks(words: &[OsString], folder: &Path) -> std::io::Result<Vec<Vec<OsSt
     Ok(is_program.then(|| vec![from_file]).into_iter().chain([own]).collect())
 }
 
-/// The word after `name`.
+/// Returns the argument after the option `name`.
 fn value<'a>(words: &'a [OsString], name: &str) -> Option<&'a str> {
     let place = words.iter().position(|word| word == name)?;
     words.get(place + 1)?.to_str()

@@ -17,7 +17,7 @@ thread_local! {
     static MARK: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// Marks the process of `command` as one of the part that runs on this thread.
+/// Tags the process of `command` with the part that runs on this thread.
 pub fn mark(command: &mut Command) {
     MARK.with_borrow(|mark| command.envs(mark.iter().map(|mark| (VARIABLE, mark))));
 }
@@ -40,7 +40,7 @@ pub fn after<T>(part: &str, grace: Duration, work: impl FnOnce() -> T) -> (T, Ve
     (result, left.into_iter().map(kill).collect())
 }
 
-/// The ids of the running processes with this mark. Empty on systems without `/proc`.
+/// The ids of the running processes with this tag. Empty on systems without `/proc`.
 fn marked(mark: &str) -> Vec<u32> {
     let wanted = format!("{VARIABLE}={mark}");
     // A process that has ended, or that belongs to another user, has no readable environment.

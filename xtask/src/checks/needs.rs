@@ -1,7 +1,9 @@
-//! What `cargo xtask test --rest` and `--compatibility` need of the machine. Each names all that is missing before it compiles anything.
+//! The prerequisites of `cargo xtask test --rest` and `--compatibility`. Both commands list all missing ones before
+//! they compile anything.
 //!
-//! A Rust test with a [`Need`] has the attribute `#[ignore = "needs PostgreSQL"]`, or that of another need, and fails if it runs
-//! without it. So no runner counts it as passed by mistake. The part `machine` runs those whose need is met.
+//! A Rust test with a [`Prerequisite`] has an attribute such as `#[ignore = "needs PostgreSQL"]`, and fails if it runs
+//! without the prerequisite. So no runner counts it as passed by mistake. The part `machine` runs the tests whose
+//! prerequisite is met.
 
 use std::path::Path;
 use std::process::Command;
@@ -27,10 +29,10 @@ const PROGRAMS: [(&str, &str); 6] = [
 const PROGRAMS_FOR_KOTLIN: [(&str, &str); 2] =
     [("javac", "apt-get install default-jdk-headless"), ("mvn", "apt-get install maven")];
 
-/// The folders with Rust tests that have a need.
+/// The folders with Rust tests that have a prerequisite.
 const FOLDERS: [&str; 3] = ["cli/tests", "libs", "server/tests"];
 
-/// Something that only some tests need.
+/// A program or a privilege that only some tests need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need {
     Postgres,
@@ -51,7 +53,7 @@ impl Need {
         Need::Root,
     ];
 
-    /// Its name in `#[ignore]`, the tests that need it, and how to get it.
+    /// Returns the texts for messages about this prerequisite.
     fn words(self) -> (&'static str, &'static str, &'static str) {
         match self {
             Need::Postgres => {
@@ -82,7 +84,7 @@ impl Need {
         }
     }
 
-    /// Notes that the tests with this need are skipped. In CI, returns an error if a package would have met it.
+    /// Records that the tests with this prerequisite are skipped. In CI, returns an error if a package provides it.
     pub fn lacking(self) -> anyhow::Result<()> {
         self.lacking_in(is_ci())
     }
@@ -125,7 +127,7 @@ pub fn check(parts: &[Part]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The names of the Rust tests whose need is met. The others are noted as skipped.
+/// The names of the Rust tests whose prerequisite is met. The others are recorded as skipped.
 pub fn tests() -> anyhow::Result<Vec<String>> {
     let mut found = Vec::new();
     for folder in FOLDERS {

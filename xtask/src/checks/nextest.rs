@@ -43,7 +43,7 @@ pub fn processes() -> anyhow::Result<()> {
     run("processes", "default", &["-E", filter])
 }
 
-/// Runs the ignored tests whose need this machine meets.
+/// Runs the ignored tests whose prerequisite this machine meets.
 pub fn with_needs() -> anyhow::Result<()> {
     let names = needs::tests()?;
     if names.is_empty() {
@@ -82,7 +82,7 @@ fn run(name: &str, profile: &str, selection: &[&str]) -> anyhow::Result<()> {
     ran
 }
 
-/// The JUnit report of a profile. Its place does not depend on the build folder.
+/// The JUnit report of a profile. Its path does not depend on the build folder.
 fn report_of(profile: &str) -> PathBuf {
     workspace::root().join("target/nextest").join(profile).join("junit.xml")
 }

@@ -43,7 +43,7 @@ pub fn run() -> anyhow::Result<()> {
     test.env("BLOCKDB_COMMAND", word(&products::command())).run()
 }
 
-/// The quick loop: builds the pages and the command, and runs Node's test runner with `arguments`.
+/// Builds the pages and the command incrementally, and runs Node's test runner with `arguments`.
 pub fn test(arguments: Vec<String>) -> anyhow::Result<()> {
     let chromium = verifier::chromium();
     let chromium =

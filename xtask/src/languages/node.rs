@@ -31,7 +31,7 @@ pub fn run() -> anyhow::Result<()> {
     pack_unoptimised().map(drop)
 }
 
-/// The quick loop: builds the package, and runs Node's test runner with `arguments`.
+/// Builds the package incrementally, and runs Node's test runner with `arguments`.
 pub fn test(arguments: Vec<String>) -> anyhow::Result<()> {
     tools()?;
     products::build_for_loop()?;

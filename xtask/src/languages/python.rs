@@ -170,7 +170,8 @@ fn install_unoptimised() -> anyhow::Result<PathBuf> {
     Ok(python)
 }
 
-/// The quick loop: builds the package, and runs pytest with `arguments`. Packing a wheel would take longer than most tests.
+/// Builds the package incrementally, and runs pytest with `arguments`. It packs no wheel, because that would take
+/// longer than most tests.
 pub fn test(arguments: Vec<String>) -> anyhow::Result<()> {
     let python = python()?;
     products::build_for_loop()?;

@@ -77,7 +77,7 @@ impl Emulator {
         Step::cargo("wine stop", ["-k"]).program("wineserver").env("WINEPREFIX", word(prefix)).run()
     }
 
-    /// The words before a program in its command line.
+    /// The arguments that precede a program in its command line.
     pub fn runner(&self) -> Vec<String> {
         match self {
             Emulator::None => Vec::new(),

@@ -199,7 +199,7 @@ fn windows(folder: &Path) -> anyhow::Result<Blockdb> {
 fn linux_arm(folder: &Path) -> anyhow::Result<Blockdb> {
     let target = Target::LinuxArm64;
     let qemu = Emulator::Qemu;
-    // These tests compare the codes `sha` and `neon` with the crate `sha2`.
+    // These tests compare the backends `sha` and `neon` with the crate `sha2`.
     Step::cargo("linux-arm64 SHA-256", ["test", "--locked", "-p", "blockdb-sha256", "--target"])
         .arg(target.triple())
         .env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER", "aarch64-linux-gnu-gcc")

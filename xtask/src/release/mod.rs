@@ -89,6 +89,7 @@ fn components(metadata: &Value, roots: &[&str]) -> anyhow::Result<Value> {
         next.push(found.with_context(|| format!("the workspace has no crate {root}"))?.0.clone());
     }
 
+    // Walk the dependency graph from the roots.
     let name = |id: &String| {
         let package = &packages[id];
         format!("{}@{}", text(&package["name"]), text(&package["version"]))

@@ -1,6 +1,6 @@
 //! `reports`: generates the report types of Python, TypeScript, Kotlin and Swift from `server/openapi.json`.
 //!
-//! A report is a JSON answer that a binding converts to a typed value. `table` selects the schemas and names the types.
+//! A report is a JSON response that a binding converts to a typed value. `table` selects the schemas and their names.
 //! `model` reads their fields and descriptions, and one module per language prints them. Hand-written files next to
 //! the generated ones contain methods, and the types that have no schema.
 

@@ -36,7 +36,7 @@ pub struct Field {
     pub is_nullable: bool,
     /// Whether the current engine may leave the field out.
     pub is_optional: bool,
-    /// Whether the field is optional, or missing in the answers of older servers.
+    /// Whether the field is optional, or missing in the responses of older servers.
     pub has_default: bool,
 }
 

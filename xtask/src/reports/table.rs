@@ -1,6 +1,6 @@
 //! Which schemas become which public types, and where a type differs from its schema.
 //!
-//! Mark each new field of a released type as [`Rule::Added`]. Existing constructor calls and the answers of older
+//! Mark each new field of a released type as [`Rule::Added`]. Existing constructor calls and the responses of older
 //! servers then keep working.
 
 use super::model::Language::{self, Kotlin, Python, Swift, TypeScript};

@@ -1,4 +1,4 @@
-//! Checks answers without a database.
+//! Checks completeness proofs, called answers, without a database.
 
 use std::sync::Arc;
 

@@ -14,8 +14,8 @@ const PAGE_BYTES: usize = 256 << 10;
 /// Number of records in the first page that JavaScript asks for.
 const FIRST_PAGE_RECORDS: usize = 100;
 
-/// Returns the only page of a short result, so that it needs one call. Otherwise returns a cursor. Pages carry the entries
-/// of `tally` as warnings.
+/// Returns the only page of a short result, so that it needs one call. Otherwise returns a cursor. Each page carries
+/// the `warnings` that were collected since the previous one.
 pub fn page_or_cursor(mut records: Records, tally: Tally) -> Answer {
     let mut first = Vec::<Result<Record>>::with_capacity(FIRST_PAGE_RECORDS + 1);
     let mut bytes = 0;
@@ -92,7 +92,7 @@ impl Feed {
 }
 
 impl Cursor<Record> {
-    /// A cursor whose first page carries the entries of `tally` as warnings.
+    /// Creates a cursor whose first page carries `warnings`.
     pub fn warning_of(items: Records, tally: Tally) -> Self {
         Cursor(Mutex::new(Reading { items, failure: None }), tally)
     }

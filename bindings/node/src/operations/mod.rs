@@ -92,7 +92,7 @@ pub fn try_carry_out(resource: &Resource, request: &[u8]) -> Result<Answer> {
 /// Whether a request is one call to a server that can run without a thread (`blockdb::api::calls::start_inline`).
 pub fn is_short_remote_call(resource: &Resource, request: &[u8]) -> bool {
     let is_remote = matches!(resource, Resource::Database(db) if !db.is_embedded());
-    // A malformed request fails when it is carried out.
+    // A malformed request fails when it is executed.
     is_remote && request.len() <= QUICK_BYTES_MAX && is_one_call(request).unwrap_or(false)
 }
 

@@ -13,17 +13,17 @@ const LINE_MAX: usize = 300;
 
 static NOTED: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
-/// Notes the tests that have failed according to a JUnit report of nextest.
+/// Records the tests that have failed according to a JUnit report of nextest.
 pub fn note_tests(report: &str) {
     NOTED.lock().unwrap_or_else(PoisonError::into_inner).extend(failures(report));
 }
 
-/// Notes the end of the `output` of a part that has failed.
+/// Records the end of the `output` of a part that has failed.
 pub fn note_part(name: &str, output: &str) {
     NOTED.lock().unwrap_or_else(PoisonError::into_inner).push(ending(name, output));
 }
 
-/// Returns the name and some lines of each failure that was noted since the last call.
+/// Returns the name and some lines of each failure that was recorded since the last call.
 pub fn take() -> Vec<String> {
     std::mem::take(&mut NOTED.lock().unwrap_or_else(PoisonError::into_inner))
 }

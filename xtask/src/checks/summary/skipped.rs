@@ -45,12 +45,12 @@ pub fn note(check: &str, reason: &str) {
     }
 }
 
-/// Returns the checks that were noted since the last call, with their reasons.
+/// Returns the checks that were recorded since the last call, with their reasons.
 pub fn take() -> Vec<(String, String)> {
     std::mem::take(&mut NOTED.lock().unwrap_or_else(PoisonError::into_inner))
 }
 
-/// The skipped tests in the output of `pytest -rs`, each as its place and its reason.
+/// The skipped tests in the output of `pytest -rs`, each as its source location and its reason.
 pub fn of_pytest(output: &str) -> impl Iterator<Item = &str> {
     output.lines().filter_map(|line| Some(line.strip_prefix("SKIPPED [")?.split_once("] ")?.1))
 }

@@ -17,12 +17,12 @@ struct Timed {
 
 static NOTED: Mutex<Vec<Timed>> = Mutex::new(Vec::new());
 
-/// Notes the tests in a JUnit report of nextest.
+/// Records the durations of the tests in a JUnit report of nextest.
 pub fn note(report: &str) {
     NOTED.lock().unwrap_or_else(PoisonError::into_inner).extend(durations(report));
 }
 
-/// Prints the slowest of the noted tests, if there are any.
+/// Prints the slowest of the recorded tests, if there are any.
 pub fn print() {
     let tests = slowest(std::mem::take(&mut NOTED.lock().unwrap_or_else(PoisonError::into_inner)));
     if tests.is_empty() {
