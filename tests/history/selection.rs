@@ -50,13 +50,29 @@ struct Selection<'h> {
 /// Consecutive versions that do not match.
 #[derive(Clone, Copy, Debug)]
 struct Run {
-    begin: Spot,
+    begin: VersionPoint,
     /// The position of the matching version that follows.
     next: Option<usize>,
 }
 
-/// A position in the version order of a key: a place, and whether it means the unreported versions after that place.
-type Spot = (usize, bool);
+/// A point in the version order of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct VersionPoint {
+    /// The position of a version in its chain. 0 means absence.
+    position: usize,
+    /// Whether the point is among the unreported versions after `position`.
+    is_in_gap: bool,
+}
+
+impl VersionPoint {
+    fn at(position: usize) -> Self {
+        VersionPoint { position, is_in_gap: false }
+    }
+
+    fn gap_after(position: usize) -> Self {
+        VersionPoint { position, is_in_gap: true }
+    }
+}
 
 /// Counts of keys for which the version that a predicate read saw was not reported.
 #[derive(Clone, Copy, Debug, Default)]
@@ -67,8 +83,12 @@ pub(super) struct Doubts {
     pub timed: usize,
 }
 
-/// The run that was seen, and whether only real time determined it.
-type Choice = (Run, bool);
+/// The run that a predicate read has seen.
+struct ObservedRun {
+    run: Run,
+    /// Whether only real time determined the run.
+    by_time: bool,
+}
 
 /// Returns the runs of a key, or `None` if no version of it matches.
 fn runs(
@@ -83,22 +103,24 @@ fn runs(
     }
     let mut spare = spare.get(key).into_iter().flatten();
     let may_hide = spare.any(|spare| !selects(spare.value));
-    let mut runs = vec![Run { begin: (0, false), next: None }];
+    let mut runs = vec![Run { begin: VersionPoint::at(0), next: None }];
     let mut is_open = true;
     for version in &chain.versions {
         if version.gap != Gap::No && may_hide && !is_open {
-            runs.push(Run { begin: (version.place - 1, true), next: None });
+            runs.push(Run { begin: VersionPoint::gap_after(version.place - 1), next: None });
             is_open = true;
         }
         match (selects(version.value), is_open, runs.last_mut()) {
             (true, true, Some(run)) => run.next = Some(version.place),
-            (false, false, _) => runs.push(Run { begin: (version.place, false), next: None }),
+            (false, false, _) => {
+                runs.push(Run { begin: VersionPoint::at(version.place), next: None })
+            }
             _ => {}
         }
         is_open = !selects(version.value);
     }
     if may_hide && !is_open {
-        runs.push(Run { begin: (chain.versions.len(), true), next: None });
+        runs.push(Run { begin: VersionPoint::gap_after(chain.versions.len()), next: None });
     }
     Some(runs)
 }
@@ -359,15 +381,15 @@ impl<'h> Reader<'_, 'h> {
         let chain = self.versions.registers.get(key)?;
         let told = read.unmatched.get(key).map(|seen| chain.place(seen.value));
         let chosen = match told {
-            Some(place) => {
-                place.and_then(|place| around(runs, (place, false))).map(|run| (run, false))
-            }
+            Some(place) => place
+                .and_then(|place| around(runs, VersionPoint::at(place)))
+                .map(|run| ObservedRun { run, by_time: false }),
             None => self.choose(key, chain, runs),
         };
-        let (run, timed) = chosen?;
+        let ObservedRun { run, by_time: timed } = chosen?;
         let how = How::Missed(read.predicate.description());
         let reason = Reason { key, op: read.op, how, ..Reason::default() };
-        if let Some(seen) = chain.at(run.begin.0) {
+        if let Some(seen) = chain.at(run.begin.position) {
             // If the reader itself later wrote the first version of the run, it saw a version that came too early. The
             // edge then starts at the writer of the reported version, which follows the reader's own write.
             let told = told.flatten().and_then(|place| chain.at(place));
@@ -384,30 +406,30 @@ impl<'h> Reader<'_, 'h> {
         Some(timed)
     }
 
-    fn choose(&self, key: &'h str, chain: &Chain, runs: &[Run]) -> Option<Choice> {
+    fn choose(&self, key: &'h str, chain: &Chain, runs: &[Run]) -> Option<ObservedRun> {
         // In any serial order, a transaction that writes a key sees the version just before its own.
         let own = || chain.versions.iter().find(|version| version.by == self.index);
         let own = || self.writes.contains(key).then(own).flatten();
         let own = || match own().map(|own| (own.place - 1, own.gap))? {
-            (before, Gap::No) => Some((before, false)),
-            (before, Gap::Foreign) => Some((before, true)),
+            (before, Gap::No) => Some(VersionPoint::at(before)),
+            (before, Gap::Foreign) => Some(VersionPoint::gap_after(before)),
             (_, Gap::Own) => None,
         };
-        let read = self.places.get(key).map(|place| (*place, false));
+        let read = self.places.get(key).map(|place| VersionPoint::at(*place));
         if let Some(spot) = read.or_else(own) {
-            return around(runs, spot).map(|run| (run, false));
+            return around(runs, spot).map(|run| ObservedRun { run, by_time: false });
         }
         let span = self.history.transactions[self.index].time()?;
         let in_time =
             |run: &&Run| !self.is_past(chain, run, span) && !self.is_future(key, chain, run);
         let mut possible = runs.iter().filter(in_time);
         match (possible.next(), possible.next()) {
-            (Some(only), None) => Some((*only, true)),
+            (Some(only), None) => Some(ObservedRun { run: *only, by_time: true }),
             (Some(_), Some(_)) => None,
             // No run fits. Return the last one that had certainly ended, so that the violation is reported.
             (None, _) => {
                 let past = runs.iter().rfind(|run| self.is_past(chain, run, span));
-                past.map(|run| (*run, true))
+                past.map(|run| ObservedRun { run: *run, by_time: true })
             }
         }
     }
@@ -430,8 +452,10 @@ impl<'h> Reader<'_, 'h> {
         };
         let later = |by: usize| transactions[by].time().is_some_and(|(began, _)| ended < began);
         match run.begin {
-            (place, false) => chain.at(place).is_some_and(|first| later(first.by)),
-            (_, true) => {
+            VersionPoint { position, is_in_gap: false } => {
+                chain.at(position).is_some_and(|first| later(first.by))
+            }
+            VersionPoint { is_in_gap: true, .. } => {
                 self.versions.spare.get(key).into_iter().flatten().all(|one| later(one.by))
             }
         }
@@ -439,6 +463,6 @@ impl<'h> Reader<'_, 'h> {
 }
 
 /// Returns the last run that begins at or before `point`.
-fn around(runs: &[Run], spot: Spot) -> Option<Run> {
+fn around(runs: &[Run], spot: VersionPoint) -> Option<Run> {
     runs.iter().rfind(|run| run.begin <= spot).copied()
 }

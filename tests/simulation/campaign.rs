@@ -60,12 +60,20 @@ pub struct Campaign {
     failures_max: usize,
 }
 
+/// A case that has not ended yet.
+struct RunningCase {
+    /// Its start on the monotonic clock.
+    started_us: u64,
+    /// The command that repeats it.
+    command: String,
+}
+
 /// The cases that run at present, by their number.
 #[derive(Default)]
-struct Running(Mutex<BTreeMap<u64, (u64, String)>>);
+struct Running(Mutex<BTreeMap<u64, RunningCase>>);
 
 impl Running {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, (u64, String)>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, RunningCase>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -84,7 +92,7 @@ impl Running {
     fn check(&self, now_us: u64) {
         let cases = self.lock();
         let hangs = |begun_us: u64| now_us.saturating_sub(begun_us) > CASE_US_MAX;
-        if let Some((_, command)) = cases.values().find(|(begun_us, _)| hangs(*begun_us)) {
+        if let Some(RunningCase { command, .. }) = cases.values().find(|it| hangs(it.started_us)) {
             eprintln!("a case hangs\n  repeat: {command}");
             std::process::abort();
         }
@@ -195,8 +203,8 @@ impl Campaign {
     /// Runs one case. `act` returns the number of cases it counts as.
     pub fn case(&self, name: &Name, act: impl FnOnce() -> Result<u64, String>) {
         let number = self.begun.fetch_add(1, Ordering::Relaxed);
-        let started = (self.clock.monotonic_us(), self.command(name));
-        self.running.lock().insert(number, started);
+        let started_us = self.clock.monotonic_us();
+        self.running.lock().insert(number, RunningCase { started_us, command: self.command(name) });
         let outcome = catch_unwind(AssertUnwindSafe(act)).unwrap_or_else(|panic| {
             let text = panic.downcast_ref::<String>().map(String::as_str);
             let text = text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("no message");

@@ -43,6 +43,16 @@ pub enum Need {
     Root,
 }
 
+/// The texts that describe a prerequisite.
+struct PrerequisiteInfo {
+    /// Its name in `#[ignore]`.
+    name: &'static str,
+    /// What cannot be tested without it.
+    tests: &'static str,
+    /// How to get it.
+    remedy: &'static str,
+}
+
 impl Need {
     const ALL: [Need; 6] = [
         Need::Postgres,
@@ -54,8 +64,8 @@ impl Need {
     ];
 
     /// Returns the texts for messages about this prerequisite.
-    fn words(self) -> (&'static str, &'static str, &'static str) {
-        match self {
+    fn words(self) -> PrerequisiteInfo {
+        let (name, tests, remedy) = match self {
             Need::Postgres => {
                 ("PostgreSQL", "`follow` and `compare`", "apt-get install postgresql")
             }
@@ -64,7 +74,8 @@ impl Need {
             Need::Mounts => ("private mounts", "full disks", "allow `unshare --user --mount`"),
             Need::Namespaces => ("network namespaces", "cut links", "run as root, with iproute2"),
             Need::Root => ("root", "folders of other users", "run as root"),
-        }
+        };
+        PrerequisiteInfo { name, tests, remedy }
     }
 
     fn is_met(self) -> bool {
@@ -90,7 +101,7 @@ impl Need {
     }
 
     fn lacking_in(self, is_ci: bool) -> anyhow::Result<()> {
-        let (name, tests, remedy) = self.words();
+        let PrerequisiteInfo { name, tests, remedy } = self.words();
         let is_package = matches!(self, Need::Postgres | Need::Chromium | Need::Faketime);
         ensure!(!(is_ci && is_package), "{name} is missing, and CI must test {tests}; {remedy}");
         skipped::note(name, &format!("it is missing, so {tests} are not tested; {remedy}"));
@@ -158,7 +169,7 @@ fn collect(folder: &Path, found: &mut Vec<(Need, String)>) -> anyhow::Result<()>
 fn tests_in(source: &str) -> impl Iterator<Item = (Need, String)> {
     source.split("#[ignore = \"needs ").skip(1).filter_map(|rest| {
         let (name, rest) = rest.split_once("\"]")?;
-        let need = Need::ALL.into_iter().find(|need| need.words().0 == name)?;
+        let need = Need::ALL.into_iter().find(|need| need.words().name == name)?;
         Some((need, rest.split_once("fn ")?.1.split_once('(')?.0.to_owned()))
     })
 }
