@@ -9,9 +9,9 @@ use axum::http::Extensions;
 use blockdb::api::catalogue::{On, needs};
 use blockdb::api::operation::{Control, Offer};
 use blockdb::api::parts::{self, Revisions};
+use blockdb::hosting::Database;
 use blockdb::hosting::access::{self, AccessRequest, Needs, Permission, Room};
 use blockdb::hosting::node::groups::{Hub, PrefixFeed};
-use blockdb::hosting::{Database, Hosted};
 use blockdb::proof::{Receipt, decode_leaf};
 use blockdb::{
     Code, Db, Document, Error, OperationResult, ProveOptions, Record, Result, Timestamp,
@@ -112,7 +112,7 @@ impl App {
         let state = ServerState {
             engine: db.database().clone(),
             access,
-            commits: Commits::new(Hosted(db.database()).commits()),
+            commits: Commits::new(db.database().commits()),
             inserts: Inserts::default(),
             contact,
             backups: Arc::default(),
@@ -166,7 +166,7 @@ impl App {
         ServerState {
             engine: db.database().clone(),
             access: self.access.clone(),
-            commits: Commits::new(Hosted(db.database()).commits()),
+            commits: Commits::new(db.database().commits()),
             inserts: Inserts::default(),
             contact,
             backups: self.backups.clone(),
@@ -303,7 +303,7 @@ impl App {
 
     /// The commit time of the latest visible commit. Later commits get later times.
     pub fn now(&self) -> Timestamp {
-        Timestamp::from_micros(Hosted(&self.engine).status().last_time_us)
+        Timestamp::from_micros(self.engine.status().last_time_us)
     }
 
     /// Like [`App::now`], for the collections whose names begin with `prefix`. They can be in several groups.
@@ -335,7 +335,7 @@ impl App {
             Err(error) if error.code() == Code::NotFound => return Ok(None),
             receipt => receipt?,
         };
-        let view = || Hosted(&self.engine).collection(&record.collection);
+        let view = || self.engine.collection(&record.collection);
         if self.is_whole() || view().is_ok_and(|view| view.has_personal_keys) {
             // Another record can have the key and the revision by now.
             let seq = decode_leaf(&Receipt::decode(&receipt)?.leaf)?.seq;

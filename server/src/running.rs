@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use blockdb::Db;
-use blockdb::hosting::{Database, Hosted};
+use blockdb::hosting::Database;
 use blockdb_proto::v1::block_db_server::BlockDbServer;
 use tokio::sync::watch;
 use tonic::server::NamedService;
@@ -73,7 +73,7 @@ pub struct Running {
 impl Running {
     /// A server in the phase [`Phase::Serving`].
     pub fn new(app: App, config: Config, tls: Arc<Tls>, cluster: Option<Arc<Cluster>>) -> Self {
-        app.backups.configure(&config.backup, Hosted(&app.engine).wall_us());
+        app.backups.configure(&config.backup, app.engine.wall_us());
         let config = Arc::new(ArcSwap::from_pointee(config));
         let attesting = Attesting::new(app.db.clone(), config.clone());
         app.set_attesting(&attesting);

@@ -1,4 +1,5 @@
 //! What a host may know about a database that is open in its process, and do with it, in addition to the public API.
+//! In a cluster, a [`Database`] is the replica of one group. No method checks rights.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -20,11 +21,7 @@ use crate::shard::placement::carried::advance_to;
 use crate::shard::trace::Destroyed;
 use crate::sorting::ColdSort;
 
-/// An open database as its host sees it. In a cluster, this is the replica of one group. No method checks rights.
-#[derive(Clone, Copy, Debug)]
-pub struct Hosted<'a>(pub &'a Database);
-
-/// The state of a [`Hosted`] database at one moment.
+/// The state of a database at one moment.
 #[derive(Clone, Copy, Debug)]
 pub struct HostedStatus {
     /// The id of its system collection.
@@ -67,35 +64,35 @@ impl CommitSignal {
     }
 }
 
-impl<'a> Hosted<'a> {
-    fn env(self) -> &'a Environment {
-        &self.0.shard.env
+impl Database {
+    fn env(&self) -> &Environment {
+        &self.shard.env
     }
 
     /// Its file system, clock and random numbers.
-    pub fn host(self) -> &'a Host {
+    pub fn host(&self) -> &Host {
         &self.env().host
     }
 
     /// The time of its clock, in microseconds since the epoch.
-    pub fn wall_us(self) -> i64 {
+    pub fn wall_us(&self) -> i64 {
         self.host().clock.wall_us()
     }
 
     /// Its folder.
-    pub fn dir(self) -> &'a Path {
+    pub fn dir(&self) -> &Path {
         &self.env().dir
     }
 
     /// Its sizes and limits.
-    pub fn tuning(self) -> &'a Tuning {
+    pub fn tuning(&self) -> &Tuning {
         &self.env().tuning
     }
 
     /// Returns its current state. This takes no lock.
-    pub fn status(self) -> HostedStatus {
+    pub fn status(&self) -> HostedStatus {
         let env = self.env();
-        let state = self.0.shard.current();
+        let state = self.shard.current();
         HostedStatus {
             id: env.database_id,
             group: env.group,
@@ -110,30 +107,30 @@ impl<'a> Hosted<'a> {
     }
 
     /// Whether this node evaluates writes. Always true for a database that is not replicated.
-    pub fn leads(self) -> bool {
-        self.0.shard.leads()
+    pub fn leads(&self) -> bool {
+        self.shard.leads()
     }
 
     /// Whether it is one of several replicas.
-    pub fn is_replica(self) -> bool {
-        self.0.shard.is_replica()
+    pub fn is_replica(&self) -> bool {
+        self.shard.is_replica()
     }
 
     /// Returns a live collection. Fails with `collection_not_found`, or with `not_leader` if another group may have it.
-    pub fn collection(self, name: &str) -> Result<CollectionSnapshot> {
-        self.0.shard.current().by_name(name).map(CollectionSnapshot::of)
+    pub fn collection(&self, name: &str) -> Result<CollectionSnapshot> {
+        self.shard.current().by_name(name).map(CollectionSnapshot::of)
     }
 
     /// Returns all live collections as of one moment, ordered by name.
-    pub fn collections(self) -> Vec<CollectionSnapshot> {
-        let state = self.0.shard.snapshot();
+    pub fn collections(&self) -> Vec<CollectionSnapshot> {
+        let state = self.shard.snapshot();
         let views = state.names.values().filter_map(|id| state.collections.get(id));
         views.map(CollectionSnapshot::of).collect()
     }
 
     /// Returns the number of leaves of each collection, also of dropped ones.
-    pub fn sizes(self) -> Vec<(CollectionId, u64)> {
-        let state = self.0.shard.snapshot();
+    pub fn sizes(&self) -> Vec<(CollectionId, u64)> {
+        let state = self.shard.snapshot();
         let mut sizes: Vec<_> =
             state.collections.iter().map(|(id, it)| (*id, it.end_seq)).collect();
         sizes.cold_sort();
@@ -141,14 +138,14 @@ impl<'a> Hosted<'a> {
     }
 
     /// Returns the signal of its commits.
-    pub fn commits(self) -> CommitSignal {
-        CommitSignal(self.0.shard.env.clone())
+    pub fn commits(&self) -> CommitSignal {
+        CommitSignal(self.shard.env.clone())
     }
 
     /// Returns whether a folder that was opened read-only may have changed since it had the version `before`, and its
     /// current version. Each writer that ends stores a new one.
     pub fn has_changed(
-        self,
+        &self,
         before: Option<FolderVersion>,
     ) -> Result<(bool, Option<FolderVersion>)> {
         let env = self.env();
@@ -163,73 +160,73 @@ impl<'a> Hosted<'a> {
     }
 
     /// Changes the size of the block cache.
-    pub fn set_cache_bytes(self, bytes: u64) {
+    pub fn set_cache_bytes(&self, bytes: u64) {
         self.env().cache.set_capacity(bytes);
     }
 
     /// Fails if an earlier failure has disabled all writes.
-    pub fn check_healthy(self) -> Result<()> {
+    pub fn check_healthy(&self) -> Result<()> {
         self.env().check_healthy()
     }
 
     /// Runs an empty commit and syncs the log. This fails whenever a write would fail.
-    pub fn probe_write(self) -> Result<()> {
-        self.0.check_writable()?;
-        self.0.shard.probe_write()
+    pub fn probe_write(&self) -> Result<()> {
+        self.check_writable()?;
+        self.shard.probe_write()
     }
 
     /// Returns the free space on its disk, if the system reports it.
-    pub fn free_bytes(self) -> Result<Option<u64>> {
+    pub fn free_bytes(&self) -> Result<Option<u64>> {
         let free = self.host().vfs.free_bytes(self.dir());
         free.map_err(|error| Error::storage("ask for the free space", self.dir(), error))
     }
 
     /// Returns the files that were found damaged since the opening, also the repaired ones.
-    pub fn damages(self) -> Vec<Damage> {
+    pub fn damages(&self) -> Vec<Damage> {
         self.env().pool.damages().list()
     }
 
     /// Removes a file from the damaged ones, after a verification has found no fault in it.
-    pub fn forget_damage(self, file: &Path) {
+    pub fn forget_damage(&self, file: &Path) {
         self.env().pool.damages().forget(|damaged| damaged == file);
     }
 
     /// Whether `file` belongs to a collection that was purged or has moved away.
-    pub fn is_discarded(self, file: &Path) -> bool {
-        self.0.shard.snapshot().is_discarded(self.dir(), file)
+    pub fn is_discarded(&self, file: &Path) -> bool {
+        self.shard.snapshot().is_discarded(self.dir(), file)
     }
 
     /// Whether it has any setting for an archive.
-    pub fn has_archive_settings(self) -> bool {
+    pub fn has_archive_settings(&self) -> bool {
         *self.env().archive.settings() != ArchiveSettings::default()
     }
 
     /// Returns for how many milliseconds the work on the archive has failed, and its last error.
-    pub fn archive_problem(self) -> Option<(u64, String)> {
-        self.0.shard.archive_problem()
+    pub fn archive_problem(&self) -> Option<(u64, String)> {
+        self.shard.archive_problem()
     }
 
     /// Returns the removals of erased documents from the files that are not complete.
-    pub fn waiting_removals(self) -> WaitingRemovals {
-        self.0.shard.waiting_removals()
+    pub fn waiting_removals(&self) -> WaitingRemovals {
+        self.shard.waiting_removals()
     }
 
     /// Returns what has expired or was purged since the last call, by name of the collection.
-    pub fn take_destroyed(self) -> BTreeMap<String, Destroyed> {
-        self.0.shard.trace.take_new()
+    pub fn take_destroyed(&self) -> BTreeMap<String, Destroyed> {
+        self.shard.trace.take_new()
     }
 
     /// Signs the logs that have new blocks.
-    pub fn sign_waiting(self) -> Result<()> {
-        self.0.shard.signing.sign_unsigned(&self.0.shard, u64::MAX)
+    pub fn sign_waiting(&self) -> Result<()> {
+        self.shard.signing.sign_unsigned(&self.shard, u64::MAX)
     }
 
     /// Returns how the log of the collection `name` differs from a checkpoint that was published; `None` if it contains it.
-    pub fn contradiction(self, name: &str, published: &Checkpoint) -> Result<Option<String>> {
-        let shard = &self.0.shard;
+    pub fn contradiction(&self, name: &str, published: &Checkpoint) -> Result<Option<String>> {
+        let shard = &self.shard;
         let compare = || -> Result<Option<String>> {
             let collection = self.collection(name)?;
-            if collection.origin(self.0)? != published.origin {
+            if collection.origin(self)? != published.origin {
                 return Err(Error::new(Code::Unavailable, "the collection was replaced meanwhile"));
             }
             let (tree, size) = collection.tree();

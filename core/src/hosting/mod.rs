@@ -4,7 +4,7 @@
 //! The other modules of the engine are private, so this module lists everything that those crates can name. Prefer the
 //! public API. Before you add an item, check whether the code that needs it belongs in the engine.
 //!
-//! An open [`Database`] does not show its shard. [`Hosted`] returns what a host needs to know about it, as values.
+//! An open [`Database`] does not show its shard. Its methods return what a host needs to know about it, as values.
 
 mod hosted;
 mod metrics;
@@ -18,7 +18,7 @@ mod sampling;
 mod snapshot;
 
 pub use blockdb_verifier::text;
-pub use hosted::{CommitSignal, FolderVersion, Hosted, HostedStatus};
+pub use hosted::{CommitSignal, FolderVersion, HostedStatus};
 pub use metrics::largest_collections;
 pub use protections::record_protections;
 pub use removals::removals_of;

@@ -1,7 +1,5 @@
 //! What only a node of a cluster needs. The engine decides; the server adds sockets, tasks and timers.
 
-pub use super::replica::LocalReplica;
-
 /// Making the folder of a node, and reading it before the node starts.
 pub mod founding {
     pub use crate::cluster::membership::founding::{

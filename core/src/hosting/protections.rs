@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use super::Hosted;
 use crate::access::{AuditLog, Event, Outcome};
 use crate::database::Database;
 use crate::database::backup::restore::PROTECTIONS_KEY;
@@ -11,11 +10,11 @@ use crate::error::Result;
 use crate::ledger::Slot;
 use crate::shard::commit::acts::Act;
 
-impl Hosted<'_> {
+impl Database {
     /// The record of the required protections, if there is one.
-    pub fn protections(self) -> Result<Option<Document>> {
-        self.0.check_open()?;
-        let state = self.0.shard.snapshot();
+    pub fn protections(&self) -> Result<Option<Document>> {
+        self.check_open()?;
+        let state = self.shard.snapshot();
         let found = state.collections[&state.system].get(PROTECTIONS_KEY.as_bytes(), None)?;
         match found.map(|leaf| leaf.slot) {
             Some(Slot::Live { body, .. }) => Document::from_canonical(body).map(Some),
@@ -24,14 +23,14 @@ impl Hosted<'_> {
     }
 
     /// The id of the master key, if the folder is encrypted.
-    pub fn master_key_id(self) -> Result<Option<String>> {
+    pub fn master_key_id(&self) -> Result<Option<String>> {
         let Some(encryption) = self.host().vfs.encryption() else { return Ok(None) };
         Ok(encryption.keys(self.dir())?.map(|keys| keys.master.clone()))
     }
 
     /// Identifies this copy of the database. A restore changes it, and the recovery of a cluster does not.
-    pub fn lineage(self) -> u64 {
-        let state = self.0.shard.snapshot();
+    pub fn lineage(&self) -> u64 {
+        let state = self.shard.snapshot();
         state.collections[&state.system].descriptor.lineage()
     }
 }
@@ -46,7 +45,7 @@ pub fn record_protections(
 ) -> Result<()> {
     database.check_writable()?;
     let act = Act::begin_access(&database.shard)?;
-    if Hosted(database).protections()?.as_ref() != read {
+    if database.protections()?.as_ref() != read {
         return Ok(());
     }
     let audit = AuditLog::new(database);

@@ -1,8 +1,8 @@
 //! The inclusion path of a leaf with the ranges and hashes that a drawing needs (RFC 9162, section 2.1.3). It is a claim
 //! of the database. Only a receipt that is checked with the auditor's key proves a record.
 
+use blockdb::hosting::Database;
 use blockdb::hosting::text::hex;
-use blockdb::hosting::{Database, Hosted};
 use blockdb::proof::{HashSource, hash_node, inclusion_path};
 use blockdb::{Code, Error, Result};
 use serde::Serialize;
@@ -49,7 +49,7 @@ pub fn of(database: &Database, name: &str, seq: u64) -> Result<Inclusion> {
     // The note comes first, so that the tiles contain its tree.
     let signed = database.prover().last_checkpoint(name)?.map(|note| note.signed);
     let signed = signed.filter(|signed| signed.size > seq);
-    let view = Hosted(database).collection(name)?;
+    let view = database.collection(name)?;
     let (tiles, closed) = view.tree();
     let size = signed.map_or(closed, |signed| signed.size);
     if seq >= size {

@@ -2,7 +2,7 @@
 
 use std::sync::OnceLock;
 
-use blockdb::hosting::{Database, Hosted};
+use blockdb::hosting::Database;
 use blockdb::{
     BulkCause, Code, Collection, CollectionOptions, Db, Document, IndexOptions, InsertMany, Object,
     OnError, Result,
@@ -36,7 +36,7 @@ pub struct Stored {
 ///
 /// An existing collection gets the index too, unless it has lost an index. So one that was dropped stays dropped.
 pub fn prepare(db: &Db, engine: &Database, name: &str) -> Result<()> {
-    let background = match Hosted(engine).collection(name) {
+    let background = match engine.collection(name) {
         Ok(view) => {
             let mut indexes = view.descriptor.indexes.iter();
             let has_index =
@@ -68,7 +68,7 @@ pub fn store(collection: &Collection, engine: &Database, mut batch: Batch) -> Re
     let mut stored = Stored { rejected: batch.rejected, ..Stored::default() };
     stored.causes.extend(reason.as_ref().map(|_| Code::TooLarge.as_str().to_owned()));
     if !batch.is_empty() {
-        batch.complete(Hosted(engine).host())?;
+        batch.complete(engine.host())?;
         let keys = keys_of(engine, name, &batch)?;
         let items = batch.documents.iter().map(|(at, document)| (keys.at(*at), document.clone()));
         let result = collection.insert_many_with(items, OPTIONS, &mut |_, _| {})?;
@@ -119,7 +119,7 @@ fn notice(record: &Document, reason: &str) -> Result<Document> {
 /// The keys for `batch`, which is not empty.
 fn keys_of(engine: &Database, name: &str, batch: &Batch) -> Result<Keys> {
     // A request can be repeated after an upgrade. If the collection is missing, the insert reports it.
-    let view = Hosted(engine).collection(name);
+    let view = engine.collection(name);
     let plain = batch.plain_keys();
     if let (Ok(view), Some((first, _))) = (view, batch.documents.first())
         && view.has_key(&plain.at(*first))?
@@ -130,7 +130,7 @@ fn keys_of(engine: &Database, name: &str, batch: &Batch) -> Result<Keys> {
     static OF_PROCESS: OnceLock<[u8; 32]> = OnceLock::new();
     let draw = || {
         let mut secret = [0; 32];
-        Hosted(engine).host().random.fill_unique(&mut secret);
+        engine.host().random.fill_unique(&mut secret);
         secret
     };
     Ok(batch
@@ -140,7 +140,7 @@ fn keys_of(engine: &Database, name: &str, batch: &Batch) -> Result<Keys> {
 /// The indexes of the documents of `batch` whose keys the collection does not have. The errors of an insert do not show this:
 /// `duplicate_key` can mean a repeated record, an erased one, or a value of a unique index.
 fn missing(engine: &Database, name: &str, batch: &Batch, keys: &Keys) -> Result<Vec<u64>> {
-    let view = Hosted(engine).collection(name)?;
+    let view = engine.collection(name)?;
     let mut missing = Vec::new();
     for (index, (position, _)) in (0..).zip(&batch.documents) {
         if !view.has_key(&keys.at(*position))? {

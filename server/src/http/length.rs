@@ -7,7 +7,6 @@ use axum::body::{Body, HttpBody};
 use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, VIA};
 use axum::http::{Request, Version};
 use axum::response::{IntoResponse, Response};
-use blockdb::hosting::Hosted;
 use blockdb::{Code, Error, Result};
 use bytes::Bytes;
 use tokio_stream::StreamExt;
@@ -43,7 +42,7 @@ pub async fn with_length(app: &App, response: Response) -> Response {
 async fn collect(app: &App, response: Response) -> Result<Response> {
     let (mut head, body) = response.into_parts();
     let mut chunks = body.into_data_stream();
-    let mut spool = Spool::for_stream(Hosted(&app.engine));
+    let mut spool = Spool::for_stream(&app.engine);
     let mut held = Vec::new();
     let mut length = 0;
     while let Some(chunk) = chunks.next().await {

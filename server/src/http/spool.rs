@@ -6,7 +6,7 @@
 use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::Hosted;
+use blockdb::hosting::Database;
 use blockdb::hosting::limits::BATCH_BYTES_MAX;
 use blockdb::{Error, Result};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
@@ -32,16 +32,16 @@ pub struct Spool {
 
 impl Spool {
     /// Creates an empty text. Its file is in the folder of the database. Without a folder, the text remains in memory.
-    pub fn new(database: Hosted<'_>) -> Self {
+    pub fn new(database: &Database) -> Self {
         Spool::of(database, BATCH_BYTES_MAX)
     }
 
     /// Like [`Spool::new`], for a text that is known to be long. It needs no memory.
-    pub fn for_stream(database: Hosted<'_>) -> Self {
+    pub fn for_stream(database: &Database) -> Self {
         Spool::of(database, 0)
     }
 
-    fn of(database: Hosted<'_>, bytes_max: usize) -> Self {
+    fn of(database: &Database, bytes_max: usize) -> Self {
         let bytes_max = if database.status().is_in_memory { usize::MAX } else { bytes_max };
         let secret = database.host().vfs.encryption().map(|_| database.host().random.array());
         Spool::with_memory(bytes_max, database.dir(), secret)

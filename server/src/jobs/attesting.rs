@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use blockdb::Db;
-use blockdb::hosting::Hosted;
 use tokio::time::Instant;
 
 use super::cosigning::{Cosigning, Roster, settings};
@@ -49,7 +48,7 @@ impl Attesting {
 
     /// Whether this node leads the group.
     pub fn leads(&self) -> bool {
-        Hosted(self.db.database()).leads()
+        self.db.database().leads()
     }
 
     /// The witnesses that have cosigned another history of a log, with the reasons.

@@ -14,7 +14,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use blockdb::api::remote::Credentials;
-use blockdb::hosting::Hosted;
 use blockdb::hosting::node::founding;
 use blockdb::hosting::node::members::{self, Member};
 use blockdb::hosting::node::peers::Wanted;
@@ -71,7 +70,7 @@ pub struct NodeFolder {
 pub fn run(db: Db, options: Options, sources: &Sources, config: Config) -> Result<()> {
     on_runtime(&config.log.clone(), async |logs| {
         let mut signals = Signals::new()?;
-        let dir = Hosted(db.database()).dir().to_owned();
+        let dir = db.database().dir().to_owned();
         let ended = serve(db, sources, config, &mut signals, logs, |_| {}).await?;
         let Ended::FirstNode(addresses) = ended else { return Ok(()) };
         tokio::task::block_in_place(|| addresses.found_cluster(&options, &dir))?;
@@ -259,7 +258,7 @@ async fn serve(
     let mut text = sources.text()?;
     // A node of a cluster finishes opening its database, and logs the warnings, when it starts.
     let opened = db.clone();
-    if !Hosted(db.database()).is_replica() {
+    if !db.database().is_replica() {
         tell_opening(&opened);
     }
     // A node waits until a majority of the nodes runs. It can be stopped during that time.

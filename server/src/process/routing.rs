@@ -9,7 +9,6 @@ use axum::Router;
 use axum::body::Body;
 use axum::http::header::{ETAG, LOCATION};
 use axum::http::{Method, Request, Response};
-use blockdb::hosting::Hosted;
 use blockdb::{Code, Error};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -175,7 +174,7 @@ impl Dispatcher {
 async fn stopping(running: &Running, groups: &Groups) -> Error {
     running.reached(Phase::Ending).await;
     sleep(LEADER_WITHIN).await;
-    if Hosted(running.database()).leads() || groups.exist() {
+    if running.database().leads() || groups.exist() {
         // The request may run here, and ends with the others.
         std::future::pending::<()>().await;
     }

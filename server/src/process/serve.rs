@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use blockdb::hosting::Database;
 use blockdb::hosting::backups::BackupSchedule;
 use blockdb::hosting::node::peers::Wanted;
 use blockdb::hosting::node::recovering::MissingEntries;
-use blockdb::hosting::{Database, Hosted};
 use blockdb::{Code, Db, Error, Result, Tuning};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
@@ -70,7 +70,7 @@ impl Server {
         }
         let access = Arc::new(Access::new(&db, &AuthSettings { required, ..config.auth.clone() })?);
         // A node rejoins its cluster before it opens the port for clients.
-        let is_node = Hosted(db.database()).is_replica();
+        let is_node = db.database().is_replica();
         let listen =
             if is_node { config.node_listen_address()? } else { config.listen_address()? };
         let cluster = match is_node {
@@ -177,7 +177,7 @@ impl Server {
         self.running.app.set_limits(&config.limits);
         let cache_bytes = Tuning::for_memory(u64::from(memory_mb) << 20).cache_bytes();
         if memory_mb != before.server.memory_mb {
-            Hosted(self.running.database()).set_cache_bytes(cache_bytes);
+            self.running.database().set_cache_bytes(cache_bytes);
         }
         let differing = before.differing(&config);
         let waiting = differing.into_iter().filter(|setting| setting.changes != "live");
@@ -236,9 +236,8 @@ impl Server {
 
 /// Logs a warning if other users of the machine can read the folder of a database. Tokens would not keep them out.
 fn warn_of_open_folder(database: &Database) {
-    let hosted = Hosted(database);
-    if hosted.host().vfs.is_open_to_others(hosted.dir()).unwrap_or(false) {
-        let dir = hosted.dir().display();
+    if database.host().vfs.is_open_to_others(database.dir()).unwrap_or(false) {
+        let dir = database.dir().display();
         let command = match cfg!(windows) {
             true => format!(r#"icacls "{dir}" /inheritance:r /grant:r "%USERNAME%:(OI)(CI)F""#),
             false => format!("chmod o-rwx {dir}"),

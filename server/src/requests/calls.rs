@@ -5,7 +5,7 @@ use std::path::Path;
 
 use blockdb::api::catalogue::{On, needs};
 use blockdb::hosting::access::Tenant;
-use blockdb::hosting::{Hosted, supervision};
+use blockdb::hosting::supervision;
 use blockdb::{BackupReport, Code, Error, Result};
 use futures_util::future::Either;
 use tokio::runtime::Handle;
@@ -85,7 +85,7 @@ impl App {
             let act = || noted(written.as_ref(), || supervision::within(left_ms, act));
             running.supervise(permit, act).map_err(|error| match error.code() {
                 // The replica has moved to another node, where clients can continue.
-                Code::Closed if Hosted(&app.engine).status().is_part => {
+                Code::Closed if app.engine.status().is_part => {
                     Error::new(Code::Unavailable, error.detail())
                 }
                 _ => error,

@@ -6,7 +6,7 @@ use axum::http::{HeaderName, HeaderValue, Request, Response};
 use blockdb::Error;
 use blockdb::api::remote::identity::{ANY, DATABASE, OTHER, STREAMS};
 use blockdb::api::remote::pool::REQUESTS_MAX;
-use blockdb::hosting::{Database, Hosted};
+use blockdb::hosting::Database;
 
 use crate::requests::front::{Protocol, refuse};
 
@@ -31,7 +31,7 @@ pub enum Meant {
 impl Identity {
     /// The identity of `database`.
     pub fn of(database: &Database) -> Self {
-        let id = HeaderValue::try_from(Hosted(database).status().id.to_string());
+        let id = HeaderValue::try_from(database.status().id.to_string());
         Identity(id.expect("an id has only letters, digits and dashes"))
     }
 

@@ -8,11 +8,11 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use blockdb::api::each::{Each, Insert, Inserter, Part, insert_parts};
+use blockdb::hosting::Database;
 use blockdb::hosting::access::{Needs, Permission};
 use blockdb::hosting::node::raft;
 use blockdb::hosting::supervision::{self, QUICK_BYTES_MAX};
 use blockdb::hosting::system::Mutex;
-use blockdb::hosting::{Database, Hosted};
 use blockdb::{Record, Result};
 use tokio::sync::oneshot;
 
@@ -141,7 +141,7 @@ impl Inserts {
             }
             // The clients of this batch have just been answered. A lone one would only wait for itself.
             if calls > 1 {
-                let now_us = || Hosted(database).host().clock.monotonic_us();
+                let now_us = || database.host().clock.monotonic_us();
                 supervision::gather(calls, calls, now_us, || self.0.lock().waiting.len());
             }
         }

@@ -3,7 +3,6 @@
 
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::Hosted;
 use blockdb::{Code, Db, Error, Options, Result, Timestamp};
 use blockdb_storage::successor;
 
@@ -111,8 +110,8 @@ impl Replacement {
                 section.fill(&self.config, &requirement.settings_for(self.root.to_str()))?;
         }
 
-        let number = Hosted(db.database()).lineage();
-        let now = Timestamp::from_micros(Hosted(db.database()).wall_us());
+        let number = db.database().lineage();
+        let now = Timestamp::from_micros(db.database().wall_us());
         // The destination may be lost too, and must not keep the server from starting.
         if let Err(error) = self.continue_backups(&format!("restore-{number}"), whole, now) {
             self.steps.push(format!(

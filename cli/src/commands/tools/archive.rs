@@ -4,7 +4,6 @@
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
-use blockdb::hosting::Hosted;
 use blockdb::hosting::backups::SETTINGS_FILE;
 use blockdb::hosting::system::RealVfs;
 use blockdb::{ArchiveInfo, ArchiveOptions, ArchiveSettings, Db, Error, Options};
@@ -247,7 +246,7 @@ fn absolute(path: &str) -> Outcome<String> {
 
 fn move_due(cli: &Cli, db: &Db) -> Outcome {
     let database = db.database();
-    if !Hosted(database).has_archive_settings() {
+    if !database.has_archive_settings() {
         note(
             cli.output,
             &format!("the folder has no {SETTINGS_FILE}; name a destination with --to"),

@@ -14,7 +14,7 @@
 mod verifications;
 mod wording;
 
-use blockdb::hosting::{CollectionSnapshot, Database, Hosted};
+use blockdb::hosting::{CollectionSnapshot, Database};
 use blockdb::proof::{Assessment, Note, NoteSignature, Standing, timestamp};
 use blockdb::{Error, Result, Timestamp};
 use serde::Serialize;
@@ -131,10 +131,9 @@ struct Known {
 pub fn of(database: &Database, name: &str, jobs: Jobs, verified: &Verifications) -> Result<Trust> {
     let signed = database.prover().last_checkpoint(name)?;
     let cosigned = database.prover().last_cosigned(name)?;
-    let hosted = Hosted(database);
-    let view = hosted.collection(name)?;
-    let status = hosted.status();
-    let mut damages = hosted.damages().into_iter();
+    let view = database.collection(name)?;
+    let status = database.status();
+    let mut damages = database.damages().into_iter();
     let damage = damages.find(|it| !it.is_repaired && it.file.starts_with(view.dir()));
     let known = Known {
         name: name.to_owned(),
@@ -144,7 +143,7 @@ pub fn of(database: &Database, name: &str, jobs: Jobs, verified: &Verifications)
             false => status.last_time_us,
         },
         is_folder: status.is_read_only,
-        is_node: hosted.is_replica(),
+        is_node: database.is_replica(),
         signed: signed.map(|note| closed_at(&view, note.signed.size)).transpose()?.flatten(),
         witnessed: cosigned.map(|it| witnessed(&it.text, it.signed.size)).transpose()?.flatten(),
         verification: verified.of(view.id),
@@ -152,9 +151,9 @@ pub fn of(database: &Database, name: &str, jobs: Jobs, verified: &Verifications)
         jobs,
     };
     // The user can run the commands in any directory.
-    let dir = std::path::absolute(hosted.dir());
+    let dir = std::path::absolute(database.dir());
     let dir =
-        dir.map_err(|error| Error::storage("find the absolute path of", hosted.dir(), error))?;
+        dir.map_err(|error| Error::storage("find the absolute path of", database.dir(), error))?;
     let folder = status.is_read_only.then(|| dir.display().to_string());
     let facts = wording::facts(&known);
     let assessment = assess(&facts);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use blockdb::VerifyReport;
 use blockdb::hosting::system::Mutex;
-use blockdb::hosting::{CollectionId, Database, Hosted};
+use blockdb::hosting::{CollectionId, Database};
 
 use super::Mark;
 
@@ -37,10 +37,10 @@ impl Verifications {
         if report.interrupted.is_some() {
             return;
         }
-        let at_us = Hosted(database).wall_us();
+        let at_us = database.wall_us();
         // A dropped collection can have the name of a live one.
         for verified in report.collections.iter().filter(|it| it.status == "live") {
-            let Ok(view) = Hosted(database).collection(&verified.name) else { continue };
+            let Ok(view) = database.collection(&verified.name) else { continue };
             let mut faults = report.faults.iter();
             let fault = faults.find(|fault| fault.collection.as_ref() == Some(&verified.name));
             let fault = fault.map(|fault| fault.what.clone());

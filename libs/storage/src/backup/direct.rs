@@ -7,8 +7,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use blockdb::hosting::Database;
 use blockdb::hosting::backups::{self, Attempt, Bucket, Head, Sent, behind_original};
-use blockdb::hosting::{Database, Hosted};
 use blockdb::{BackupReport, Code, Error, Keep, Reason, Result};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -106,7 +106,7 @@ impl BlockingBucket {
     ) -> Result<(BackupReport, i64)> {
         // Find the state to continue: that of an interrupted run, or else the last backup.
         let place = &self.place;
-        let id = Hosted(database).status().id.to_string();
+        let id = database.status().id.to_string();
         let last = self.runtime.wait(|| newest_of(place, &id))?;
         last.iter().try_for_each(|(_, list)| list.check_kind(place, true))?;
         let number = last.as_ref().map_or(1, |it| it.0 + 1);

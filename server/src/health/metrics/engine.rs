@@ -8,7 +8,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use blockdb::hosting::access::Usage;
 use blockdb::hosting::node::groups::add_stats;
-use blockdb::hosting::{EffortStats, Hosted, largest_collections};
+use blockdb::hosting::{EffortStats, largest_collections};
 use blockdb::{CollectionStats, DatabaseStats};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeCounterValue, NoLabelSet};
@@ -43,7 +43,7 @@ impl Collector for Figures {
         for db in &databases[1..] {
             let Ok(part) = db.database().stats() else { continue };
             add_stats(&mut whole, &part);
-            of_groups.push((Hosted(db.database()).status().group.to_string(), part));
+            of_groups.push((db.database().status().group.to_string(), part));
         }
         self.database(&mut page, &whole)?;
         let waiting = removals::waiting(&databases);
@@ -82,7 +82,7 @@ impl Figures {
         page.count("purged_collections", about, stats.purged_collections)?;
         page.gauge("waiting_for_locks", "Calls that wait for a lock", stats.waiting_for_locks)?;
         page.gauge("transactions_open", "Open transactions", stats.transactions.active)?;
-        if let Ok(Some(free)) = Hosted(&self.app.engine).free_bytes() {
+        if let Ok(Some(free)) = self.app.engine.free_bytes() {
             page.gauge("disk_free_bytes", "Free disk space for the database", free)?;
         }
         Ok(())

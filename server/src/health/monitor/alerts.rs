@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use blockdb::hosting::node::groups::stats_of_node;
-use blockdb::hosting::{Hosted, clock_doubt, times_apart};
+use blockdb::hosting::{clock_doubt, times_apart};
 use blockdb_proto::cluster::{NodeStatus, StatusResponse};
 use serde::Serialize;
 use tokio::time::Instant;
@@ -245,7 +245,7 @@ pub struct Figures {
 impl Figures {
     /// Measures a running server. `before` and `now` are the counts at the beginning and the end of the window.
     pub fn of(running: &Running, report: &Report, before: &Counts, now: &Counts) -> Self {
-        let now_us = Hosted(running.database()).wall_us();
+        let now_us = running.database().wall_us();
         let now_s = now_us / 1_000_000;
         let config = running.config.load();
         let limits = &config.alerts;
@@ -266,7 +266,7 @@ impl Figures {
         };
         let lost = status.nodes.iter().filter(is_lost).map(|node| node.node.to_string());
         // Collect the findings of the health checks and the jobs, and the counts within the window.
-        let tuning = Hosted(running.database()).tuning();
+        let tuning = running.database().tuning();
         let mut figures = Figures {
             node: complaint("read").or_else(|| complaint("write")),
             integrity: complaint("verification"),
@@ -282,7 +282,7 @@ impl Figures {
             unpublished: running.attesting.published.complaint(Instant::now()),
             backup: backups.and_then(|state| state.complaint(now_us, limits.backup_minutes_max)),
             archive: running.databases().iter().find_map(|db| {
-                let (since_ms, error) = Hosted(db.database()).archive_problem()?;
+                let (since_ms, error) = db.database().archive_problem()?;
                 (since_ms > SILENT_MS_MAX).then_some(error)
             }),
             source: running.followed.load_full().and_then(|source| source.complaint(limits)),

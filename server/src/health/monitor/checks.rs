@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use blockdb::hosting::{Database, Hosted};
+use blockdb::hosting::Database;
 use blockdb::{Code, Db, Error, Result};
 use tokio::time::{Instant, timeout};
 
@@ -80,7 +80,7 @@ fn read(db: &Db) -> Result<String> {
 
 /// Runs an empty commit and syncs the log. This fails whenever a write would fail.
 fn write(database: &Database) -> Result<String> {
-    Hosted(database).probe_write()?;
+    database.probe_write()?;
     Ok("the log accepts writes and syncs them".to_owned())
 }
 
@@ -98,7 +98,7 @@ fn leader(contact: &Contact) -> Check {
 }
 
 fn space(database: &Database, free_bytes_min: u64) -> Result<String> {
-    match Hosted(database).free_bytes()? {
+    match database.free_bytes()? {
         None => Ok("this system does not report the free space".to_owned()),
         Some(free) if free >= free_bytes_min => Ok(format!("{free} bytes free")),
         Some(free) => Err(Error::new(

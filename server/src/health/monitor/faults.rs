@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
 use blockdb::hosting::backups::is_object;
-use blockdb::hosting::{Damage, Database, Hosted, Passes};
+use blockdb::hosting::{Damage, Database, Passes};
 use blockdb::{Db, Fault};
 
 /// Faults that are kept for health reports. `blockdb verify` lists all.
@@ -71,10 +71,10 @@ impl Faults {
     /// Forgets the faults of a file that is right now. A file that was repaired stays in the list of these.
     fn end(&mut self, file: &Path, databases: &[Db]) {
         self.faults.retain(|fault| fault.file != *file);
-        for hosted in databases.iter().map(|db| Hosted(db.database())) {
-            if hosted.damages().iter().any(|damage| damage.file == *file && !damage.is_repaired) {
+        for database in databases.iter().map(|db| db.database()) {
+            if database.damages().iter().any(|damage| damage.file == *file && !damage.is_repaired) {
                 tracing::info!(file = %file.display(), "a complete verification finds no fault any more");
-                hosted.forget_damage(file);
+                database.forget_damage(file);
             }
         }
     }
@@ -83,7 +83,7 @@ impl Faults {
     /// ended: their files are gone, or are verified again.
     pub fn follow(&mut self, databases: &[Db]) {
         let each = || databases.iter().map(Db::database);
-        let replicas = each().skip(1).map(|it| (Hosted(it).dir().to_owned(), Arc::downgrade(it)));
+        let replicas = each().skip(1).map(|it| (it.dir().to_owned(), Arc::downgrade(it)));
         for (dir, before) in std::mem::replace(&mut self.replicas, replicas.collect()) {
             if !self.replicas.get(&dir).is_some_and(|now| now.ptr_eq(&before)) {
                 self.faults.retain(|fault| !fault.file.starts_with(&dir));
@@ -91,9 +91,9 @@ impl Faults {
         }
         for database in each() {
             // The files of a collection that has moved to another group are deleted.
-            self.faults.retain(|fault| !Hosted(database).is_discarded(&fault.file));
+            self.faults.retain(|fault| !database.is_discarded(&fault.file));
         }
-        let damages: Vec<Damage> = each().flat_map(|it| Hosted(it).damages()).collect();
+        let damages: Vec<Damage> = each().flat_map(|it| it.damages()).collect();
         for damage in damages.iter().filter(|damage| !self.damages.contains(damage)) {
             let file = damage.file.display();
             let what = &damage.what;

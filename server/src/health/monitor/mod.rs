@@ -19,7 +19,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb::Error;
-use blockdb::hosting::Hosted;
 use tokio::time::{Instant, sleep};
 
 use crate::health::metrics::Counts;
@@ -128,7 +127,7 @@ impl Monitor {
 /// Logs what has expired since the last call.
 fn log_destroyed(running: &Running) {
     for db in running.databases() {
-        for (collection, destroyed) in Hosted(db.database()).take_destroyed() {
+        for (collection, destroyed) in db.database().take_destroyed() {
             if destroyed.records > 0 {
                 tracing::info!(
                     collection,
@@ -160,7 +159,7 @@ pub async fn end_abandoned(running: Arc<Running>) {
 /// Waits until the engine or the node of the cluster has failed. The process must exit then.
 pub async fn broken(running: &Running) -> Error {
     loop {
-        if let Err(error) = Hosted(running.database()).check_healthy() {
+        if let Err(error) = running.database().check_healthy() {
             return error;
         }
         if let Some(error) = running.cluster.as_ref().and_then(|cluster| cluster.failure()) {

@@ -1,7 +1,7 @@
 //! Erased documents that are still in the files of this node, for the metrics and the status of a cluster.
 
 use blockdb::Db;
-use blockdb::hosting::{Hosted, WaitingRemovals};
+use blockdb::hosting::WaitingRemovals;
 
 use crate::config::Config;
 
@@ -10,7 +10,7 @@ const USUAL_MS_MAX: u64 = 10_000;
 
 /// Returns the waiting removals of all replicas of this node.
 pub fn waiting(databases: &[Db]) -> WaitingRemovals {
-    let each = databases.iter().map(|db| Hosted(db.database()).waiting_removals());
+    let each = databases.iter().map(|db| db.database().waiting_removals());
     each.fold(WaitingRemovals::default(), WaitingRemovals::and)
 }
 
@@ -18,7 +18,7 @@ pub fn waiting(databases: &[Db]) -> WaitingRemovals {
 pub fn problem(databases: &[Db], config: &Config) -> Option<String> {
     let oldest_ms = waiting(databases).oldest_ms;
     (oldest_ms > USUAL_MS_MAX).then(|| {
-        let mut problems = databases.iter().filter_map(|db| Hosted(db.database()).archive_problem());
+        let mut problems = databases.iter().filter_map(|db| db.database().archive_problem());
         if let Some((_, cause)) = problems.next() {
             let seconds = oldest_ms / 1000;
             return format!("erased documents have been waiting for their removal for {seconds} s, and the archive has a problem: {cause}");

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb::Result;
-use blockdb::hosting::{Hosted, OldestCheck, Sample, Sampling, span};
+use blockdb::hosting::{OldestCheck, Sample, Sampling, span};
 use tokio::time::timeout;
 
 use super::faults::Faults;
@@ -75,7 +75,7 @@ impl Sampler {
                 self.faults.add(&sample.faults, &sample.passes, &running.databases());
                 #[cfg(feature = "console")]
                 for &(id, size) in &sample.passes.covered {
-                    let at_us = Hosted(running.database()).wall_us();
+                    let at_us = running.database().wall_us();
                     running
                         .app
                         .verifications

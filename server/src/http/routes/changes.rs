@@ -2,7 +2,6 @@
 //! with new commits.
 
 use axum::http::Method;
-use blockdb::hosting::Hosted;
 use blockdb::hosting::collections::{Cursor, Filter, Sort, query_hash};
 use blockdb::hosting::limits::PAGE_BYTES_MAX;
 use blockdb::{Code, Error, Event, LogBound, Object, Place, Record, Records, Result};
@@ -184,7 +183,7 @@ impl Asked {
 
     /// Identifies the query and the log for which a cursor is valid. After a restore the log is a different one.
     fn scope(&self, app: &App, id: &str) -> Result<String> {
-        let log = match Hosted(&app.engine).collection(&self.name)?.descriptor.incarnation() {
+        let log = match app.engine.collection(&self.name)?.descriptor.incarnation() {
             1 => id.to_owned(),
             incarnation => format!("{id}~{incarnation}"),
         };

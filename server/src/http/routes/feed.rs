@@ -21,7 +21,6 @@ use axum::http::header::CACHE_CONTROL;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use blockdb::api::remote::reads::{LOCAL, READS};
-use blockdb::hosting::Hosted;
 use blockdb::{Code, Error, Event, Result, Watch};
 use bytes::Bytes;
 use tokio::sync::watch;
@@ -61,10 +60,10 @@ pub enum Scope {
 impl Scope {
     /// A number that changes when there are new events. `None` if this node cannot know it.
     fn state(&self, app: &App) -> Option<u64> {
-        let hosted = Hosted(&app.engine);
+        let database = &app.engine;
         match self {
-            Scope::Collection(name) => hosted.collection(name).ok().map(|view| view.end_seq),
-            Scope::Prefix(_) => (!app.is_whole()).then(|| hosted.status().applied),
+            Scope::Collection(name) => database.collection(name).ok().map(|view| view.end_seq),
+            Scope::Prefix(_) => (!app.is_whole()).then(|| database.status().applied),
         }
     }
 }

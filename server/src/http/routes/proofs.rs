@@ -5,7 +5,6 @@ use std::convert::Infallible;
 
 use axum::body::Body;
 use axum::http::Method;
-use blockdb::hosting::Hosted;
 use blockdb::proof::{Checkpoint, Note, NoteSignature, RECEIPT_MEDIA_TYPE, Receipt, root_at};
 use blockdb::{Code, Error, ProveOptions, Result, VerifyOptions};
 use bytes::Bytes;
@@ -50,7 +49,7 @@ async fn checkpoint(call: Call) -> Answer {
     let is_head = call.is_head;
     let note = call.run(move |app| {
         let engine = app.reach("checkpoint", &name)?;
-        let end = Hosted(engine).collection(&name)?.end_seq;
+        let end = engine.collection(&name)?.end_seq;
         match engine.prover().last_checkpoint(&name)? {
             // The checkpoint covers all records, so there is nothing to sign.
             Some(note) if is_head || note.signed.size >= end => Ok(note.text.clone()),
@@ -107,7 +106,7 @@ pub async fn receipt(call: Call) -> Answer {
 /// placeholder, because only the root counts: the client compares it with its own.
 fn held(app: &App, name: &str, size: u64) -> Result<String> {
     let origin = app.db.collection(name).origin()?;
-    let (tiles, closed) = Hosted(&app.engine).collection(name)?.tree();
+    let (tiles, closed) = app.engine.collection(name)?.tree();
     if size == 0 || size > closed {
         let detail = format!("since_size must be 1 to {closed}, found {size}");
         return Err(Error::invalid(detail));

@@ -8,7 +8,6 @@
 
 use axum::http::Method;
 use axum::http::header::CACHE_CONTROL;
-use blockdb::hosting::Hosted;
 use blockdb::proof::tile::TILE_WIDTH;
 use blockdb::proof::tlog_tiles::{TileContent, TilePath};
 use blockdb::{Code, Error, Result};
@@ -97,7 +96,7 @@ async fn file(call: Call, folder: &str) -> Answer {
 fn named_log<'a>(app: &App, path: &'a str) -> Result<(&'a str, bool)> {
     let Some((name, number)) = path.split_once('~') else { return Ok((path, false)) };
     app.reach("export_tlog", name)?;
-    let newest = Hosted(&app.engine).collection(name)?.descriptor.incarnation();
+    let newest = app.engine.collection(name)?.descriptor.incarnation();
     match number.parse() == Ok(newest) {
         true => Ok((name, true)),
         false => Err(Error::new(
@@ -121,5 +120,5 @@ fn read(app: &App, name: &str, file: TilePath) -> Result<Vec<u8>> {
         let detail = format!("the signed log has {size} leaves, too few for {file}");
         return Err(Error::new(Code::NotFound, detail));
     };
-    Hosted(database).collection(name)?.tile(file.content, first, file.width.into())
+    database.collection(name)?.tile(file.content, first, file.width.into())
 }

@@ -3,7 +3,6 @@
 
 use axum::http::{Method, StatusCode};
 use axum::response::IntoResponse;
-use blockdb::hosting::Hosted;
 use blockdb::hosting::limits::{ANSWER_BYTES_MAX, TRANSACTION_MS_MAX};
 use blockdb::{Code, OperationList, Result, TransactionOptions};
 use serde_json::value::RawValue;
@@ -265,7 +264,7 @@ async fn operate(mut call: Call) -> Answer {
         });
         let steps = steps.collect::<Result<Vec<_>>>()?;
         let transaction = app.transactions.using(&id)?;
-        let mut results = Spool::new(Hosted(&app.engine));
+        let mut results = Spool::new(&app.engine);
         results.push("{\"results\":[")?;
         for (index, step) in steps.into_iter().enumerate() {
             let done = step.carry_out(&transaction);

@@ -3,10 +3,9 @@
 
 use std::path::{Path, PathBuf};
 
+use blockdb::hosting::Database;
 use blockdb::hosting::backups::ScrubCursor;
-use blockdb::hosting::node::LocalReplica;
 use blockdb::hosting::system::{read_found, replace_file};
-use blockdb::hosting::{Database, Hosted};
 use blockdb::{Code, Error, Result};
 use serde::{Deserialize, Serialize};
 
@@ -40,7 +39,7 @@ pub struct PlaceMemory {
 impl PlaceMemory {
     /// The path of the file.
     pub fn path(database: &Database) -> PathBuf {
-        Hosted(database).dir().join("global_metadata").join("backups")
+        database.dir().join("global_metadata").join("backups")
     }
 
     /// Reads the memory of `place`. A damaged file is logged and counts as missing, because it must not stop backups.
@@ -50,7 +49,7 @@ impl PlaceMemory {
             serde_json::from_slice(&bytes)
                 .map_err(|error| Error::corrupt(&path, 0, error.to_string()))
         };
-        let bytes = read_found(&*Hosted(database).host().vfs, &path, FILE_BYTES_MAX);
+        let bytes = read_found(&*database.host().vfs, &path, FILE_BYTES_MAX);
         let found: Option<PlaceMemory> = match bytes.and_then(|it| it.map(parse).transpose()) {
             Err(error) if error.code() == Code::Corrupt => {
                 tracing::warn!(%error, "the server does not remember its earlier backups");
@@ -65,21 +64,20 @@ impl PlaceMemory {
     /// Replaces the file.
     pub fn store(&self, database: &Database) -> Result<()> {
         let bytes = serde_json::to_vec(self).expect("texts and numbers have a form in JSON");
-        replace_file(&*Hosted(database).host().vfs, &PlaceMemory::path(database), &bytes)
+        replace_file(&*database.host().vfs, &PlaceMemory::path(database), &bytes)
     }
 
     /// Notes the folder of the database, unless the same database still runs in the remembered one. Then this one is a copy.
     pub fn with_folder(mut self, database: &Database) -> Result<PlaceMemory> {
-        let hosted = Hosted(database);
-        let vfs = &hosted.host().vfs;
-        let failed = |error| Error::storage("inspect", hosted.dir(), error);
-        let own = vfs.resolve(hosted.dir()).map_err(failed)?;
+        let vfs = &database.host().vfs;
+        let failed = |error| Error::storage("inspect", database.dir(), error);
+        let own = vfs.resolve(database.dir()).map_err(failed)?;
         let other = Path::new(&self.folder);
         // All nodes of a cluster have the same database.
-        let is_node = LocalReplica(database).restart_member().is_some();
+        let is_node = database.restart_member().is_some();
         if !is_node && self.had_backups && !self.folder.is_empty() && other != own {
             // A folder that is gone or cannot be read proves nothing. A mount can give one folder two paths.
-            let system = other.join("collections").join(hosted.status().id.folder());
+            let system = other.join("collections").join(database.status().id.folder());
             let own_id = vfs.birth(&own).map_err(failed)?.id;
             self.is_copy |= vfs.list(&system).is_ok()
                 && vfs.birth(other).is_ok_and(|birth| birth.id != own_id)

@@ -21,9 +21,9 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
+use blockdb::hosting::Database;
 use blockdb::hosting::backups::{BackupSchedule, group_names};
 use blockdb::hosting::system::Backoff;
-use blockdb::hosting::{Database, Hosted};
 use blockdb::{BackupReport, Code, Error, Result, ScheduledBackups, Timestamp};
 use blockdb_proto::cluster::StatusResponse;
 use serde::Serialize;
@@ -219,7 +219,7 @@ impl Backups {
         database: &Arc<Database>,
         stored: &mut Stored,
     ) -> Result<BackupReport> {
-        let clock = &Hosted(database).host().clock;
+        let clock = &database.host().clock;
         let began_us = clock.wall_us();
         self.lock().is_running = true;
         let mut is_stopping = self.is_stopping.subscribe();
@@ -280,13 +280,13 @@ impl Backups {
     async fn warn_if_local(&self, database: &Database) {
         let Some(State { settings, .. }) = self.state() else { return };
         let place = settings.place.clone();
-        let dir = Hosted(database).dir().to_owned();
+        let dir = database.dir().to_owned();
         let is_local = spawn_blocking(move || is_next_to(&place, &dir)).await.ok();
         let mut state = self.lock();
         if is_local == Some(true) && state.is_local != is_local {
             tracing::warn!(place = %settings.place, "{LOCAL_BACKUPS}");
         }
-        state.is_node = Hosted(database).is_replica();
+        state.is_node = database.is_replica();
         state.is_local = is_local.filter(|_| state.settings == settings);
     }
 
@@ -294,7 +294,7 @@ impl Backups {
     async fn run_if_due(&self, database: &Arc<Database>, rank: i64) {
         let Some(plan) = self.plan.load_full() else { return };
         let Ok(mut stored) = self.turn.try_lock() else { return };
-        let now_us = Hosted(database).wall_us();
+        let now_us = database.wall_us();
         if !self.lock().is_turn(now_us, rank) {
             return;
         }

@@ -18,10 +18,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use blockdb::hosting::Database;
 use blockdb::hosting::backups::{behind_original, taken_over};
-use blockdb::hosting::node::LocalReplica;
 use blockdb::hosting::system::{RealVfs, Vfs};
-use blockdb::hosting::{Database, Hosted};
 use blockdb::{BackupReport, Code, Error, Keep, Result, Timestamp};
 use blockdb_storage::backup::{self, BlockingBucket, List, Source, Sums};
 use blockdb_storage::runtime::blocking;
@@ -170,7 +169,7 @@ impl Plan {
             Target::Direct { place, options } => {
                 self.own_list(database, place).await?;
                 // A node that was killed need not wait for the end of its own claim.
-                let member = LocalReplica(database).restart_member();
+                let member = database.restart_member();
                 let id = format!("node-{}", member.map_or(0, |member| member.identity.node));
                 claimed(place, &id, database, self.send(database, place, options.clone())).await
             }
@@ -320,7 +319,7 @@ async fn prepare(
 }
 
 fn database_id(database: &Database) -> String {
-    Hosted(database).status().id.to_string()
+    database.status().id.to_string()
 }
 
 /// Runs `work` while this node, whose id is `id`, has the claim.
@@ -330,8 +329,8 @@ async fn claimed<T>(
     database: &Database,
     work: impl Future<Output = Result<T>>,
 ) -> Result<T> {
-    check_claim(place, id, Hosted(database).wall_us()).await?;
-    put_claim(place, id, Hosted(database).wall_us()).await?;
+    check_claim(place, id, database.wall_us()).await?;
+    put_claim(place, id, database.wall_us()).await?;
     let done = tokio::select! {
         done = work => done,
         never = repeat_claim(place, id, database) => match never {},
@@ -354,7 +353,7 @@ async fn put_claim(place: &Place, id: &str, now_us: i64) -> Result<()> {
 async fn repeat_claim(place: &Place, id: &str, database: &Database) -> Infallible {
     loop {
         sleep(CLAIM_AGAIN).await;
-        if let Err(error) = put_claim(place, id, Hosted(database).wall_us()).await {
+        if let Err(error) = put_claim(place, id, database.wall_us()).await {
             tracing::warn!(%error, "other nodes may begin a backup, too");
         }
     }

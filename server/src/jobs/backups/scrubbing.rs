@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
+use blockdb::hosting::Database;
 use blockdb::hosting::backups::{ScrubCursor, ScrubSlice};
-use blockdb::hosting::{Database, Hosted};
 use blockdb::{Code, Error, Result, Timestamp};
 use blockdb_storage::runtime::blocking;
 
@@ -47,7 +47,7 @@ pub struct Scrubbing {
 impl Scrubbing {
     /// Whether [`Scrubbing::look`] is due.
     pub fn is_due(&self, database: &Database) -> bool {
-        Hosted(database).host().clock.monotonic_us() >= self.next_us
+        database.host().clock.monotonic_us() >= self.next_us
     }
 
     /// Looks at the destination, and reads the next slice. `last_us` is the newest state that this node has seen there.
@@ -66,7 +66,7 @@ impl Scrubbing {
                 self.failures += 1;
             }
         }
-        self.next_us = Hosted(database).host().clock.monotonic_us() + pause_us.unsigned_abs();
+        self.next_us = database.host().clock.monotonic_us() + pause_us.unsigned_abs();
         self.store(database).await;
     }
 
@@ -78,7 +78,7 @@ impl Scrubbing {
         last_us: Option<i64>,
     ) -> Result<bool> {
         self.inspect(plan, database).await?;
-        let now_us = Hosted(database).wall_us();
+        let now_us = database.wall_us();
         let Some(from) = next_slice(&self.memory, last_us, now_us) else { return Ok(false) };
         let slices_max = (PASS_US / SLICE_US).unsigned_abs();
         let slice = ScrubSlice { from, bytes_min: SLICE_BYTES, slices_max };
@@ -128,7 +128,7 @@ impl Scrubbing {
             return Err(Error::new(Code::PreconditionFailed, refusal.clone()));
         }
         if self.memory.had_backups {
-            self.note_marks(plan.target.has_marks(database).await?, Hosted(database).wall_us());
+            self.note_marks(plan.target.has_marks(database).await?, database.wall_us());
         }
         Ok(())
     }
@@ -189,7 +189,7 @@ impl Scrubbing {
         self.memory = blocking(move || memory.with_folder(&reader)).await?;
         self.stored = Some(stored);
         // A restart may have interrupted the repair.
-        self.repair_due_us = self.memory.is_damaged.then(|| Hosted(database).wall_us());
+        self.repair_due_us = self.memory.is_damaged.then(|| database.wall_us());
         Ok(())
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use blockdb::hosting::system::Mutex;
-use blockdb::hosting::{CollectionId, Hosted, Signed};
+use blockdb::hosting::{CollectionId, Signed};
 use blockdb::proof::{Checkpoint, Note};
 use blockdb::{Db, Result};
 
@@ -33,13 +33,14 @@ pub struct Targets {
 impl Targets {
     /// Adds the checkpoints that were signed since the last call. This may read files.
     pub fn refresh(&mut self, db: &Db, witnesses: &[Arc<Asked>]) {
-        let hosted = Hosted(db.database());
-        let applied = hosted.status().applied;
+        let database = db.database();
+        let applied = database.status().applied;
         if self.applied == Some(applied) {
             return;
         }
         self.applied = Some(applied);
-        let live: BTreeMap<_, _> = hosted.collections().into_iter().map(|it| (it.id, it)).collect();
+        let live: BTreeMap<_, _> =
+            database.collections().into_iter().map(|it| (it.id, it)).collect();
         self.all.retain(|id, _| live.contains_key(id));
         witnesses.iter().for_each(|witness| witness.retain(|id| live.contains_key(&id)));
         for (id, view) in &live {

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::hosting::Hosted;
 use blockdb::{Code, Db, Error, Result};
 use blockdb_postgres::client::Address;
 use blockdb_postgres::{Phase, Progress, Settings, Status, Weight, follow};
@@ -94,7 +93,7 @@ impl<'a> Job<'a> {
 
     async fn run(mut self, whole: &impl Fn() -> Option<Db>, is_current: &impl Fn() -> bool) {
         let running = self.running;
-        let leads = || Hosted(running.database()).leads();
+        let leads = || running.database().leads();
         while is_current() {
             if !leads() {
                 self.failure = None;

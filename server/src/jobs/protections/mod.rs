@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use blockdb::hosting::access::{Event, Outcome};
 use blockdb::hosting::system::Mutex;
-use blockdb::hosting::{Database, Hosted, record_protections};
+use blockdb::hosting::{Database, record_protections};
 use blockdb::{Document, Result};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
@@ -119,7 +119,7 @@ fn change_settings(running: &Running, change: impl FnOnce(&mut SettingSources)) 
     let mut next = sources.clone();
     change(&mut next);
     let config = in_force(&next.own, &next.inherited)?;
-    running.app.backups.configure(&config.backup, Hosted(running.database()).wall_us());
+    running.app.backups.configure(&config.backup, running.database().wall_us());
     running.config.store(Arc::new(config));
     *sources = next;
     Ok(())
@@ -127,7 +127,7 @@ fn change_settings(running: &Running, change: impl FnOnce(&mut SettingSources)) 
 
 /// Reads the protections that `database` requires.
 pub fn required_by(database: &Database) -> Result<Required> {
-    parse(Hosted(database).protections()?.as_ref())
+    parse(database.protections()?.as_ref())
 }
 
 fn parse(record: Option<&Document>) -> Result<Required> {
@@ -148,7 +148,7 @@ pub fn require_from_start(
     config: &Config,
 ) -> Result<()> {
     let folder = Some(folder.to_string_lossy().into_owned());
-    let site = Site { folder, lineage: Hosted(database).lineage(), is_cluster: false };
+    let site = Site { folder, lineage: database.lineage(), is_cluster: false };
     let mut required = Required::default();
     required.adopt(0, &Declaration::new(site, config, true));
     required.enforces_tokens = true;
@@ -197,21 +197,21 @@ pub async fn round(running: &Arc<Running>) {
 }
 
 fn check(running: &Running) -> Result<CheckedProtections> {
-    let hosted = Hosted(running.database());
+    let database = running.database();
     let sources = running.protections.settings.lock().clone();
-    let master_key = hosted.master_key_id()?;
+    let master_key = database.master_key_id()?;
     let declared = declare(running, &sources.own, master_key.is_some());
     let node = running.cluster.as_ref().map_or(0, |cluster| cluster.identity().node);
     let mut others =
         running.cluster.as_ref().map(|cluster| cluster.protections()).unwrap_or_default();
     others.remove(&node);
 
-    let record = hosted.protections()?;
+    let record = database.protections()?;
     let mut required = parse(record.as_ref())?;
 
     // Record what is new. This fails during a change of the leader, and the next round repeats it.
     let mut shortfalls = Vec::new();
-    if hosted.leads() && !hosted.status().is_read_only {
+    if database.leads() && !database.status().is_read_only {
         let others = others.iter().map(|(node, report)| (*node, &report.declared));
         let declarations = [(node, &declared)].into_iter().chain(others);
         if let Err(error) = adopt(running.database(), record.as_ref(), &mut required, declarations)
@@ -226,7 +226,7 @@ fn check(running: &Running) -> Result<CheckedProtections> {
     let comparison = Comparison {
         own: &sources.own,
         declared: &declared,
-        dir: hosted.dir(),
+        dir: database.dir(),
         in_use: &sources.inherited,
     };
     let Compared { inherited, shortfalls: mut causes } = comparison.with(&required);
@@ -261,10 +261,10 @@ fn check(running: &Running) -> Result<CheckedProtections> {
 }
 
 fn declare(running: &Running, own: &Config, is_encrypted: bool) -> Declaration {
-    let hosted = Hosted(running.database());
+    let database = running.database();
     let folder =
-        server_folder_of(hosted.dir(), own).map(|path| path.to_string_lossy().into_owned());
-    let site = Site { folder, lineage: hosted.lineage(), is_cluster: running.cluster.is_some() };
+        server_folder_of(database.dir(), own).map(|path| path.to_string_lossy().into_owned());
+    let site = Site { folder, lineage: database.lineage(), is_cluster: running.cluster.is_some() };
     // This setting changes only at a start.
     let mut config = own.clone();
     config.auth.required = running.app.access.is_required();
@@ -316,11 +316,7 @@ fn failure_of(running: &Running, protection: Protection) -> Option<String> {
         Protection::Timestamps => groups.find_map(|group| group.timestamping.complaint(now)),
         Protection::Backups => {
             let minutes_max = running.config.load().alerts.backup_minutes_max;
-            running
-                .app
-                .backups
-                .state()?
-                .shortfall(Hosted(running.database()).wall_us(), minutes_max)
+            running.app.backups.state()?.shortfall(running.database().wall_us(), minutes_max)
         }
     }
 }
@@ -350,7 +346,7 @@ fn missing_signing_key(database: &Database) -> Option<String> {
             format!(
                 "the signing key {id:08x} is missing, so nothing is signed; unless this is a trial restore, put its files into {}. \
                  If it is lost, use `blockdb key rotate --lost`",
-                Hosted(database).dir().join("global_metadata").join("keys").display()
+                database.dir().join("global_metadata").join("keys").display()
             )
         }),
         Err(error) => Some(error.detail().to_owned()),

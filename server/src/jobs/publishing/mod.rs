@@ -9,7 +9,7 @@ mod findings;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use blockdb::hosting::{CollectionId, Hosted, Signed};
+use blockdb::hosting::{CollectionId, Signed};
 use blockdb::proof::{Checkpoint, Note};
 use blockdb::{Code, Db, Error, Result};
 use blockdb_storage::{Place, PlaceOptions, latest, publish, publish_copy};
@@ -109,7 +109,7 @@ async fn round(group: &Attesting, place: &Place, sent: &mut Sent) {
         match outcome {
             Ok(true) => {
                 sent.insert(id, signed);
-                let clock = &Hosted(group.db.database()).host().clock;
+                let clock = &group.db.database().host().clock;
                 group.published.note_stored(clock.wall_us());
                 group.published.note_copy(id, signed.size, clock.wall_us());
             }
@@ -128,12 +128,12 @@ async fn round(group: &Attesting, place: &Place, sent: &mut Sent) {
 }
 
 async fn sign(db: Db) -> Result<()> {
-    blocking("signing the logs", move || Hosted(db.database()).sign_waiting()).await
+    blocking("signing the logs", move || db.database().sign_waiting()).await
 }
 
 /// The collections whose newest checkpoint is not in `sent`. Forgets dropped collections.
 fn changed(db: &Db, sent: &mut Sent) -> Vec<(CollectionId, Signed, String)> {
-    let live = Hosted(db.database()).collections().into_iter();
+    let live = db.database().collections().into_iter();
     let live = live.filter_map(|view| Some((view.id, view.signed?, view.descriptor.name.clone())));
     let live: BTreeMap<_, _> = live.map(|(id, signed, name)| (id, (signed, name))).collect();
     sent.retain(|id, _| live.contains_key(id));
@@ -170,6 +170,6 @@ async fn send(db: Db, place: &Place, name: &str, signed: Signed) -> Result<bool>
 async fn contradiction(db: Db, name: &str, published: &Checkpoint) -> Result<Option<String>> {
     let name = name.to_owned();
     let published = published.clone();
-    let compare = move || Hosted(db.database()).contradiction(&name, &published);
+    let compare = move || db.database().contradiction(&name, &published);
     blocking("comparing a checkpoint", compare).await
 }

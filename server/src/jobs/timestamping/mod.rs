@@ -14,8 +14,8 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use blockdb::api::witness::store;
+use blockdb::hosting::CollectionId;
 use blockdb::hosting::system::Host;
-use blockdb::hosting::{CollectionId, Hosted};
 use blockdb::proof::timestamp::{is_timestamp, timestamp_line};
 use blockdb::proof::{Checkpoint, Note};
 use blockdb::{Code, Db, Error, Result, Timestamp};
@@ -160,7 +160,7 @@ async fn round(
 ) -> Result<()> {
     // The order differs in each round, so a damaged collection does not stop all others.
     let due: HashMap<CollectionId, (String, u64)> = {
-        let views = Hosted(group.db.database()).collections();
+        let views = group.db.database().collections();
         let live: HashSet<CollectionId> = views.iter().map(|view| view.id).collect();
         known.retain(|id, _| live.contains(id));
         let signed = views.iter().filter_map(|view| {
@@ -216,7 +216,7 @@ async fn stamp_newest(
     let size = Checkpoint::parse_text(note.text())?.size;
     let token = asked.stamp(note.text()).await?;
     let time = asked.authority.verify(&token, note.text())?;
-    let now_us = Hosted(group.db.database()).wall_us();
+    let now_us = group.db.database().wall_us();
     group.timestamping.note_time(difference(&asked.name, time, Timestamp::from_micros(now_us)));
 
     let line = timestamp_line(&asked.name, token)?;

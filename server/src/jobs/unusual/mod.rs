@@ -15,7 +15,7 @@ use std::time::Duration;
 use arc_swap::ArcSwapOption;
 use blockdb::Result;
 use blockdb::hosting::system::{Mutex, Readers, Replacement, read_found};
-use blockdb::hosting::{CollectionId, Database, Hosted};
+use blockdb::hosting::{CollectionId, Database};
 use blockdb_unusual::{Activity, STEP_S, SUBJECTS_MAX, Subject, Watch};
 
 use self::tokens::Tokens;
@@ -69,7 +69,7 @@ struct Totals {
 
 /// Ends a step every five minutes, until the future is dropped.
 pub async fn run(running: Arc<Running>) {
-    let now_s = || Hosted(running.database()).wall_us().div_euclid(1_000_000);
+    let now_s = || running.database().wall_us().div_euclid(1_000_000);
     loop {
         let server = running.clone();
         let at_s = now_s();
@@ -140,13 +140,13 @@ impl Unusual {
 impl Learner {
     /// After a failure, the next hour tries again.
     fn save(&mut self, database: &Database) {
-        let is_due = self.is_changed && !Hosted(database).status().is_read_only;
+        let is_due = self.is_changed && !database.status().is_read_only;
         let Some(watch) = self.watch.as_ref().filter(|_| is_due) else {
             return;
         };
         let path = path(database);
         let replacement = Replacement::of(&path).readers(Readers::Owner);
-        match replacement.write(&*Hosted(database).host().vfs, &watch.to_bytes()) {
+        match replacement.write(&*database.host().vfs, &watch.to_bytes()) {
             Ok(()) => self.is_changed = false,
             Err(error) => tracing::warn!(%error, "the usual activity was not saved"),
         }
@@ -155,13 +155,13 @@ impl Learner {
 
 /// An encrypted database encrypts the files of this folder. Backups and new nodes do not get this one.
 fn path(database: &Database) -> PathBuf {
-    Hosted(database).dir().join("global_metadata").join("activity")
+    database.dir().join("global_metadata").join("activity")
 }
 
 fn load(database: &Database) -> Watch {
     let path = path(database);
     let read = || -> Result<Watch> {
-        let bytes = read_found(&*Hosted(database).host().vfs, &path, Watch::BYTES_MAX)?;
+        let bytes = read_found(&*database.host().vfs, &path, Watch::BYTES_MAX)?;
         bytes.map_or_else(|| Ok(Watch::default()), |bytes| Watch::from_bytes(&bytes))
     };
     read().unwrap_or_else(|error| {
@@ -177,7 +177,7 @@ impl Reading {
         let databases = running.databases();
         let mut collections = BTreeMap::new();
         for db in &databases {
-            for view in Hosted(db.database()).collections() {
+            for view in db.database().collections() {
                 let name = &view.descriptor.name;
                 // The database's own collections begin with `_`. They only reflect the activity of tokens.
                 if !name.starts_with('_') && view.descriptor.status.is_own() {
@@ -188,8 +188,8 @@ impl Reading {
         }
         let cluster = running.cluster.as_ref();
         let is_current = cluster.is_none_or(|cluster| cluster.contact().lost().is_zero());
-        let hosted = Hosted(running.database());
-        let leads_all = || hosted.leads() && !hosted.status().has_groups;
+        let database = running.database();
+        let leads_all = || database.leads() && !database.status().has_groups;
         Reading {
             at_s,
             is_valid: is_current && (now_s - at_s).abs() <= LATE_S_MAX,

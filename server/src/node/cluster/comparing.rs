@@ -5,11 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use blockdb::hosting::node::LocalReplica;
+use blockdb::hosting::Database;
 use blockdb::hosting::node::members::{self, Identity};
 use blockdb::hosting::node::peers::{Peer, Peers, ends};
 use blockdb::hosting::node::raft::{Node, TypeConfig};
-use blockdb::hosting::{Database, Hosted};
 use blockdb::{Code, Error};
 
 use super::conditions::{Condition, Conditions};
@@ -48,11 +47,11 @@ pub async fn compare(
     differing: Differing,
     conditions: Conditions,
 ) {
-    let clock = Hosted(&database).host().clock.clone();
+    let clock = database.host().clock.clone();
     // For each node, the connection to it, and the ends of ledgers that it has confirmed.
     let mut known: BTreeMap<u64, (Peer, BTreeMap<_, u64>)> = BTreeMap::new();
     loop {
-        let knows_time = LocalReplica(&database).knows_time();
+        let knows_time = database.knows_time();
         beat::next(if knows_time { EVERY } else { EVERY_AT_START }).await;
         // The time of each voter, and when it arrived by the monotonic clock.
         let mut clocks = Vec::new();
@@ -101,7 +100,7 @@ pub async fn compare(
             |(time_us, at_us): (i64, u64)| time_us.saturating_add_unsigned(now_us - at_us);
         let mut times_us: Vec<i64> = clocks.into_iter().map(current).collect();
         times_us.extend(voters.contains(&identity.node).then(|| clock.wall_us()));
-        LocalReplica(&database).note_clocks(&times_us, voters.len());
+        database.note_clocks(&times_us, voters.len());
         // Publish the results. If most voters have other data, this node must stop writing.
         let against = different.iter().filter(|number| voters.contains(number)).count();
         *differing.0.lock().unwrap_or_else(PoisonError::into_inner) = different;
@@ -112,7 +111,7 @@ pub async fn compare(
                  Keep a copy of its folder, remove it with `blockdb cluster remove {}`, and join with an empty folder",
                 identity.node
             );
-            LocalReplica(&database).poison(&Error::new(Code::IntegrityViolation, detail));
+            database.poison(&Error::new(Code::IntegrityViolation, detail));
             return;
         }
     }

@@ -4,9 +4,9 @@
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
+use blockdb::hosting::Database;
 use blockdb::hosting::node::members;
 use blockdb::hosting::node::raft::{Node, TypeConfig};
-use blockdb::hosting::{Database, Hosted};
 use blockdb::{Code, Error, Result};
 use tokio::time::{Instant, timeout};
 
@@ -103,8 +103,8 @@ impl Contact {
         let mut first_newest = None;
         loop {
             let begun = Instant::now();
-            let applied = || Hosted(&database).status().applied;
-            let newest = match Hosted(&database).leads() {
+            let applied = || database.status().applied;
+            let newest = match database.leads() {
                 true => {
                     // The confirmation waits until all committed entries are applied.
                     let confirmed = timeout(ANSWER_WITHIN, members::confirm(&node)).await;

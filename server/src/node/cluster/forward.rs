@@ -13,7 +13,6 @@ use axum::http::{HeaderName, HeaderValue, Request, Response, Version};
 use blockdb::api::catalogue::{self, Operation};
 use blockdb::api::remote::pool::{Placed, Pool, Use, connection_window_bytes};
 use blockdb::api::remote::reads::{LEADER, SEEN};
-use blockdb::hosting::Hosted;
 use blockdb::hosting::node::members;
 use blockdb::{Code, Error, Result};
 use bytes::Bytes;
@@ -226,7 +225,7 @@ async fn removal<F: Future<Output = Response<Body>>>(
         Err(error) => return refuse(protocol, &error),
     };
     let request = || copy.clone().map(Body::from);
-    let has_led = Hosted(&cluster.database).leads();
+    let has_led = cluster.database.leads();
     let response = by_leader(cluster, protocol, request(), answer).await;
     let has_failed = Outcome::of(protocol, &response) == Outcome::Failed;
     let leader = members::leader(&cluster.node).filter(|(node, _)| *node != cluster.identity.node);
@@ -339,7 +338,7 @@ async fn forward(
         "the leader at {address} cannot be reached, and there is no new one yet: more than half of the voters must run"
     );
     // With further groups, the caller has kept the message of a gRPC call, and can send it again.
-    let status = Hosted(&cluster.database).status();
+    let status = cluster.database.status();
     let has_groups = status.is_part || status.has_groups;
     Err(Error::new(if has_groups { Code::NotLeader } else { Code::Unavailable }, detail))
 }

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use blockdb::hosting::Database;
 use blockdb::hosting::node::members::{self, Role};
 use blockdb::hosting::node::peers::Wanted;
-use blockdb::hosting::{Database, Hosted};
 use blockdb::{Code, Error, Result};
 use blockdb_proto::cluster::StatusResponse;
 use tokio::sync::mpsc;
@@ -36,7 +36,7 @@ pub async fn fill_when_chosen(database: Arc<Database>, own: u64, wanted: mpsc::S
 
 impl Cluster {
     fn light_nodes(&self) -> Result<Vec<u64>> {
-        if !Hosted(&self.database).status().has_groups {
+        if !self.database.status().has_groups {
             return Ok(Vec::new());
         }
         Ok(self

@@ -32,12 +32,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use blockdb::hosting::node::LocalReplica;
 use blockdb::hosting::node::groups::{Lead, RaftLead};
 use blockdb::hosting::node::members::{self, Identity, NodeRecord, WITHOUT_MAJORITY};
 use blockdb::hosting::node::peers::{NodeCertificate, Notes, Wanted};
 use blockdb::hosting::node::raft::{Node, Permit, RaftLog, Rounds, TypeConfig};
-use blockdb::hosting::{Database, EffortStats, Hosted};
+use blockdb::hosting::{Database, EffortStats};
 use blockdb::{Code, Error, Result};
 pub use blockdb_proto::cluster::{
     AddGroupsRequest, GroupStatus, GroupsResponse, JoinRequest, PlaceStatus, PlannedStep,
@@ -247,7 +246,7 @@ impl Cluster {
 
     /// How often the other nodes confirmed writes of this one, and how long that took.
     pub fn agreements(&self) -> EffortStats {
-        LocalReplica(&self.database).agreements()
+        self.database.agreements()
     }
 
     /// The address at which clients reach this node.
@@ -351,7 +350,7 @@ impl Cluster {
     pub async fn leader(&self) -> Result<Leader> {
         let deadline = Instant::now() + LEADER_WITHIN;
         loop {
-            if let Ok(permit) = LocalReplica(&self.database).permit() {
+            if let Ok(permit) = self.database.permit() {
                 return Ok(Leader::Own(permit));
             }
             match members::leader(&self.node) {
@@ -389,7 +388,7 @@ impl Cluster {
 
     /// Transfers the lead if this node has it, closes the connections of other nodes, and stops taking part.
     pub async fn stop(&self) {
-        if Hosted(&self.database).leads() && self.status().nodes.len() > 1 {
+        if self.database.leads() && self.status().nodes.len() > 1 {
             // All nodes may be stopping at the same time. Then no node can take the lead.
             match timeout(TRANSFER_WITHIN, members::transfer(&self.node, 0)).await {
                 Ok(Ok(())) => tracing::info!("another node leads now"),

@@ -6,11 +6,10 @@ use std::sync::PoisonError;
 use axum::body::Body;
 use axum::http::{Request, Response};
 use blockdb::api::remote::reads::{READS, SEEN};
-use blockdb::hosting::Hosted;
 use blockdb::hosting::limits::MESSAGE_BYTES_MAX;
+use blockdb::hosting::node::members;
 use blockdb::hosting::node::peers::Peer;
 use blockdb::hosting::node::raft::SharedRound;
-use blockdb::hosting::node::{LocalReplica, members};
 use blockdb::{Code, Error, Reads, Result};
 use tokio::sync::Mutex;
 use tokio::time::{Duration, Instant, timeout};
@@ -128,7 +127,7 @@ pub async fn serve<F: Future<Output = Response<Body>>>(
     if copy.is_some() {
         request.extensions_mut().insert(Forwardable);
     }
-    let replica = LocalReplica(&cluster.database);
+    let replica = &cluster.database;
     let permit = replica.permit();
     let reads_before = replica.reads_as_leader();
     let response = answer(request).await;
@@ -149,12 +148,12 @@ pub async fn serve<F: Future<Output = Response<Body>>>(
 impl Cluster {
     /// The newest entry that this node has applied.
     pub fn applied(&self) -> u64 {
-        Hosted(&self.database).status().applied
+        self.database.status().applied
     }
 
     /// Whether this node leads.
     pub fn leads(&self) -> bool {
-        Hosted(&self.database).leads()
+        self.database.leads()
     }
 
     /// Whether this node has a lease, with which it answers linearizable reads without a message.

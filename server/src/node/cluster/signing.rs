@@ -3,8 +3,7 @@
 
 use std::time::Duration;
 
-use blockdb::hosting::Hosted;
-use blockdb::hosting::node::{LocalReplica, members};
+use blockdb::hosting::node::members;
 use blockdb::{Code, Error, Result};
 use tokio::time::{sleep, timeout};
 
@@ -22,7 +21,7 @@ impl Cluster {
     /// Signs all logs if a majority of the nodes runs, and stores the signatures in the folder of this node.
     pub async fn sign_logs(&self) {
         let agreed = within(WITHIN, self.agree()).await;
-        if Hosted(&self.database).leads()
+        if self.database.leads()
             && let Err(error) =
                 within(ANNOUNCED_WITHIN, members::announce_committed(&self.node)).await
         {
@@ -43,8 +42,8 @@ impl Cluster {
     /// Lets the leader sign all logs, and waits until this node has applied the entry with the signatures.
     async fn agree(&self) -> Result<()> {
         let database = self.database.clone();
-        if Hosted(&database).leads() {
-            let sign = move || LocalReplica(&database).sign_all();
+        if database.leads() {
+            let sign = move || database.sign_all();
             return blocking("signing the logs", sign).await.map(drop);
         }
         let (_, leader) = self.way.leader()?;
@@ -58,9 +57,9 @@ impl Cluster {
     /// Returns the number of logs whose signatures this node has not stored.
     async fn store_notes(&self) -> Result<usize> {
         let database = self.database.clone();
-        let deadline_us = Hosted(&database).host().clock.monotonic_us() + WITHIN.as_micros() as u64;
+        let deadline_us = database.host().clock.monotonic_us() + WITHIN.as_micros() as u64;
         members::apply_committed(&self.node).await;
-        let store = move || LocalReplica(&database).store_agreed_notes(deadline_us);
+        let store = move || database.store_agreed_notes(deadline_us);
         blocking("signing the logs", store).await
     }
 }

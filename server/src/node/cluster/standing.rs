@@ -5,12 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::hosting::node::LocalReplica;
+use blockdb::hosting::Database;
 use blockdb::hosting::node::members::{self, Ended, Identity, Known, NodeId};
 use blockdb::hosting::node::peers::{Peer, Peers, read_known};
 use blockdb::hosting::node::raft::{GROUP, Node, TypeConfig};
 use blockdb::hosting::system::Mutex;
-use blockdb::hosting::{Database, Hosted};
 use blockdb_proto::cluster::recall_response::Standing as Found;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -66,7 +65,7 @@ impl Standing {
     fn note_foreign(&self, number: NodeId, problem: String) {
         let before = self.foreign.lock().insert(number, problem.clone());
         // All groups of a node find the same problem, so only the first group logs it.
-        if before.as_ref() != Some(&problem) && Hosted(&self.database).status().group == GROUP {
+        if before.as_ref() != Some(&problem) && self.database.status().group == GROUP {
             tracing::warn!("{problem}");
         }
     }
@@ -79,7 +78,7 @@ impl Standing {
     }
 
     async fn ask_at(&self, number: NodeId, address: &str, peer: &Peer) -> Option<Known> {
-        let own = LocalReplica(&self.database).applied_member()?;
+        let own = self.database.applied_member()?;
         let answer = peer.recall(&own).await.ok()?;
         let found = answer.standing();
         // The other nodes may have been out of reach when the operator recovered one of them.
@@ -103,7 +102,7 @@ impl Standing {
         if self.contact.is_present() {
             return true;
         }
-        let Some(own) = LocalReplica(&self.database).applied_member() else { return false };
+        let Some(own) = self.database.applied_member() else { return false };
         for (number, member) in members::others_of(&self.node, self.identity.node) {
             let answer = self.peers.peer(number, &member).recall(&own).await;
             if answer.is_ok_and(|answer| answer.leads) {
@@ -148,15 +147,15 @@ impl Standing {
         // Several members can report it at once. The process may end as soon as one of these calls has returned, so the
         // others wait until the reason is stored.
         let _turn = self.ending.lock().await;
-        let hosted = Hosted(&self.database);
-        let error = ended.error(self.identity.node, hosted.dir());
+        let database = &self.database;
+        let error = ended.error(self.identity.node, database.dir());
         if !self.contact.end(&error) {
             return;
         }
         self.node.runtime_config().elect(false);
         tracing::error!(node = self.identity.node, "{}", error.detail());
-        let vfs = hosted.host().vfs.clone();
-        let dir = hosted.dir().to_owned();
+        let vfs = database.host().vfs.clone();
+        let dir = database.dir().to_owned();
         let stored = spawn_blocking(move || ended.store(&*vfs, &dir));
         match stored.await {
             Ok(Ok(())) => {}
@@ -167,7 +166,7 @@ impl Standing {
         }
         if ended == Ended::Continued {
             // Clients may still write to this node and the other old ones.
-            LocalReplica(&self.database).poison(&error);
+            self.database.poison(&error);
         }
     }
 }

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use blockdb::Result;
+use blockdb::hosting::Database;
 use blockdb::hosting::limits::PROPOSAL_MS_MAX;
+use blockdb::hosting::node::founding;
 use blockdb::hosting::node::members::{self, Returning, WITHOUT_MAJORITY};
 use blockdb::hosting::node::peers::{Channels, Notes, PeerService, Peers, Services, Wanted};
 use blockdb::hosting::node::raft::{
     self, Announced, GROUP, Leases, Rounds, Start, Timing, TypeConfig,
 };
 use blockdb::hosting::node::recovering::MissingEntries;
-use blockdb::hosting::node::{LocalReplica, founding};
-use blockdb::hosting::{Database, Hosted};
 use futures_util::FutureExt;
 use rustls::ClientConfig;
 use tokio::sync::{Mutex, mpsc};
@@ -73,7 +73,7 @@ impl Cluster {
         access: Arc<Access>,
         config: &Config,
     ) -> Result<Result<Cluster, MissingEntries>> {
-        let identity = LocalReplica(&database).identity()?;
+        let identity = database.identity()?;
         let (_, own) = members::own(&database)?;
         let is_safe = config.insecure || tls.nodes.load().is_some();
         let common = Common {
@@ -154,7 +154,7 @@ impl Cluster {
         common: Common,
         settings: &ClusterSettings,
     ) -> Result<Cluster> {
-        let identity = LocalReplica(&database).identity()?;
+        let identity = database.identity()?;
         let log = founding::open_log(&database)?;
         let timing = Timing {
             heartbeat_ms: settings.heartbeat_ms.into(),
@@ -169,7 +169,7 @@ impl Cluster {
             if log.group() == GROUP { peers } else { peers.sharing(channels.clone()) }
         };
         let peers = network(&common.other_channels);
-        LocalReplica(&database).set_erasure_wait_s(settings.erasure_wait_s);
+        database.set_erasure_wait_s(settings.erasure_wait_s);
         let leases = settings.read_leases.then(|| Arc::new(Leases::new(log.clone(), &timing)));
         let start = Start {
             number: identity.node,
@@ -178,7 +178,7 @@ impl Cluster {
             announced: announced.clone(),
             leases: leases.clone(),
             log: log.clone(),
-            log_bytes_max: Hosted(&database).tuning().log_bytes_max,
+            log_bytes_max: database.tuning().log_bytes_max,
             behind_bytes_max: u64::from(settings.log_mb) << 20,
             waiting: common.raft.clone(),
             patience: Duration::from_millis(PROPOSAL_MS_MAX),
@@ -227,7 +227,7 @@ impl Cluster {
         let standing =
             Standing::new(identity, node.clone(), database.clone(), peers.clone(), contact.clone());
         let mut tasks = JoinSet::new();
-        if Hosted(&database).status().is_light {
+        if database.status().is_light {
             tasks.spawn(
                 light::fill_when_chosen(database.clone(), identity.node, give.clone()).boxed(),
             );
@@ -277,8 +277,8 @@ impl Cluster {
     pub(crate) async fn catch_up(&self) -> Result<Option<MissingEntries>> {
         // A node that was removed must not offer its old data.
         self.standing.ask_all().await;
-        let hosted = Hosted(&self.database);
-        let seen = LocalReplica(&self.database).restart_member().map_or(0, |member| member.seen);
+        let database = &self.database;
+        let seen = self.database.restart_member().map_or(0, |member| member.seen);
         let mut told = Instant::now();
         loop {
             if let Ok(Wanted::Copy(missing)) = timeout(LOOK, self.wanted()).await {
@@ -288,13 +288,13 @@ impl Cluster {
                 return Err(ended);
             }
             // The folder may be an older copy, from before the other nodes have joined.
-            hosted.check_healthy()?;
-            if hosted.status().applied >= seen {
+            database.check_healthy()?;
+            if database.status().applied >= seen {
                 break;
             }
             if told.elapsed() > TELL {
                 told = Instant::now();
-                let applied = hosted.status().applied;
+                let applied = database.status().applied;
                 tracing::warn!(applied, seen, "waiting for the other nodes: {WITHOUT_MAJORITY}");
             }
         }

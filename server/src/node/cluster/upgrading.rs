@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb::hosting::Database;
-use blockdb::hosting::node::LocalReplica;
 use blockdb::hosting::node::groups::node_of;
 use blockdb::hosting::node::members::{self, Level, NodeId};
 use blockdb::hosting::node::peers::{Peer, Peers};
@@ -21,7 +20,7 @@ const EVERY: Duration = Duration::from_millis(500);
 
 /// Messages for operators about the nodes in `status` that are refused, or for which an upgrade waits.
 pub fn problems(database: &Database, status: &StatusResponse) -> Vec<String> {
-    LocalReplica(database).level_problems(&status.nodes.iter().map(|it| node_of(it.node)).collect())
+    database.level_problems(&status.nodes.iter().map(|it| node_of(it.node)).collect())
 }
 
 /// The questions of a node in group 0.
@@ -41,8 +40,7 @@ impl Upgrading {
     /// Asks each member once, and raises the level if that is due. Returns false if the upgrade was already complete.
     pub async fn round(&mut self) -> bool {
         let database = self.database.clone();
-        let replica = LocalReplica(&database);
-        let (false, Some(own)) = (replica.is_upgraded(), replica.applied_member()) else {
+        let (false, Some(own)) = (database.is_upgraded(), database.applied_member()) else {
             return false;
         };
         let others = members::others_of(&self.node, self.own);
@@ -59,7 +57,7 @@ impl Upgrading {
             answers.entry(number).or_default();
         }
         answers.insert(self.own, Some(Level::OWN.number()));
-        match spawn_blocking(move || LocalReplica(&database).raise_level(&answers)).await {
+        match spawn_blocking(move || database.raise_level(&answers)).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::warn!(%error, "the end of the upgrade is not recorded yet"),
             Err(error) => tracing::error!(%error, "recording the end of the upgrade panicked"),

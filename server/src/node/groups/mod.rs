@@ -23,7 +23,6 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use blockdb::hosting::Hosted;
 use blockdb::hosting::node::groups::Hub;
 use blockdb::hosting::system::Mutex;
 use blockdb::{Code, Db, Result};
@@ -142,7 +141,7 @@ impl Groups {
 
     /// Whether the cluster has further groups, as far as this node knows.
     pub fn exist(&self) -> bool {
-        Hosted(&self.app.engine).status().has_groups
+        self.app.engine.status().has_groups
     }
 
     /// The collections of all groups, if the cluster has further groups.

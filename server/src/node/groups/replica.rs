@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use blockdb::hosting::Database;
 use blockdb::hosting::node::groups::{Needed, ReplicaFolder, ReplicaId};
 use blockdb::hosting::node::members;
 use blockdb::hosting::node::peers::Wanted;
 use blockdb::hosting::node::recovering::{MissingEntries, ReceivingFolder};
-use blockdb::hosting::{Database, Hosted};
 use blockdb::{AppliedErasures, Code, Db, Error, RestoreReport, RestoredCollection, Result};
 use blockdb_proto::cluster::Target;
 use tokio::time::sleep;
@@ -224,7 +224,7 @@ fn log_erasures(group: u32, applied: &AppliedErasures) {
 /// Waits for a failure after which the replica cannot continue.
 async fn broken(database: &Database, cluster: &Cluster) -> Error {
     loop {
-        if let Some(error) = Hosted(database).check_healthy().err().or_else(|| cluster.failure()) {
+        if let Some(error) = database.check_healthy().err().or_else(|| cluster.failure()) {
             return error;
         }
         beat::next(LOOK).await;

@@ -9,7 +9,6 @@ use axum::body::Body;
 use axum::http::{HeaderName, HeaderValue, Request, Response};
 use blockdb::api::remote::reads::{GROUP, GROUP_LEADER, LEADER, SEEN};
 use blockdb::api::remote::status::error_of;
-use blockdb::hosting::Hosted;
 use blockdb::hosting::node::groups::{coordinator_of, is_elsewhere};
 use blockdb::hosting::node::members;
 use blockdb::{Code, Error, Result};
@@ -204,7 +203,7 @@ impl<A: Fn(Request<Body>) -> F, F: Future<Output = Response<Body>>> Router<'_, A
         let is_whole = !held.writes_in_parts();
         let answer = |request| async move {
             // A stream would report this too late, after its response has begun.
-            if let Some(error) = Hosted(&app.engine).collection(name).err().filter(is_elsewhere) {
+            if let Some(error) = app.engine.collection(name).err().filter(is_elsewhere) {
                 return Again::Group.refuse(protocol, &error);
             }
             let response = self.answer_with(app, request).await;
@@ -214,7 +213,7 @@ impl<A: Fn(Request<Body>) -> F, F: Future<Output = Response<Body>>> Router<'_, A
             }
         };
         let request = held.request();
-        let has_data = !Hosted(&app.engine).status().is_light;
+        let has_data = !app.engine.status().is_light;
         let mut response = match Wish::of(&request, false)?.filter(|_| has_data) {
             Some(wish) => {
                 cluster::read(cluster, protocol, wish.without_session(), request, answer).await

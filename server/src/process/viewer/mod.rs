@@ -14,7 +14,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use axum::Router;
-use blockdb::hosting::{Hosted, IN_MEMORY};
+use blockdb::hosting::IN_MEMORY;
 use blockdb::{Code, Db, Error, Result};
 use blockdb_console::tickets::Tickets;
 use tokio::net::TcpListener;
@@ -57,7 +57,7 @@ pub fn view(
         let app = App::with_access(empty, access, None, &config.limits);
         let running = Arc::new(Running::new(app.clone(), config, tls, None));
 
-        let tickets = Tickets::new(Hosted(db.database()).host().random.clone());
+        let tickets = Tickets::new(db.database().host().random.clone());
         let snapshots = Arc::new(Snapshots::new(&app, db));
         let routes = http::router(app);
         let next = Box::new(next);

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::hosting::{FolderVersion, Hosted};
+use blockdb::hosting::FolderVersion;
 use blockdb::{Db, Result};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -61,12 +61,12 @@ impl Snapshots {
     /// Opens the folder again, unless no process writes and its version is still `before`. Returns the version.
     fn renew(&self, before: Option<FolderVersion>) -> Result<Option<FolderVersion>> {
         let old = self.0.borrow().clone();
-        let (has_changed, now) = Hosted(&old.engine).has_changed(before)?;
+        let (has_changed, now) = old.engine.has_changed(before)?;
         if has_changed {
             let new = old.of_snapshot(old.db.refreshed()?);
             // Also without new records, the writer may have deleted tables that the old snapshot needs.
             self.0.send_if_modified(|current| {
-                let has_news = Hosted(&current.engine).sizes() != Hosted(&new.engine).sizes();
+                let has_news = current.engine.sizes() != new.engine.sizes();
                 *current = new;
                 has_news
             });

@@ -21,7 +21,6 @@ use axum::body::Body;
 use axum::http::header::AUTHORIZATION;
 use axum::http::{HeaderMap, Request};
 use blockdb::api::catalogue::{ADMINISTRATION, Administration};
-use blockdb::hosting::Hosted;
 use blockdb::hosting::access::{self, AuditLog, Guard, Pattern, Permission, Principal, Registry};
 use blockdb::{Code, Db, Error, Result};
 use tokio::time::sleep;
@@ -180,7 +179,7 @@ impl Access {
     /// settings, so that one wrong configuration does not open the whole cluster.
     pub fn is_required(&self) -> bool {
         let has_tokens = || self.registry.table().map_or(true, |table| table.has_tokens());
-        self.is_required || (Hosted(self.db.database()).is_replica() && has_tokens())
+        self.is_required || (self.db.database().is_replica() && has_tokens())
     }
 
     /// The tokens, roles and tenants.
@@ -191,7 +190,7 @@ impl Access {
     /// Creates the first administrator if there is none, and logs where its token is. On a node of a cluster this waits
     /// until the node leads or another one has created it.
     pub async fn ensure_administrator(self: Arc<Self>) {
-        while Hosted(self.db.database()).is_replica() && !Hosted(self.db.database()).leads() {
+        while self.db.database().is_replica() && !self.db.database().leads() {
             sleep(LOOK).await;
         }
         let access = self.clone();

@@ -5,7 +5,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::http::HeaderMap;
-use blockdb::hosting::Hosted;
 use blockdb::hosting::access::{Event, Needs, Outcome, Permission};
 use blockdb::{Error, Result};
 
@@ -39,7 +38,7 @@ impl Access {
         from: String,
         has_certificate: bool,
     ) -> Result<()> {
-        let leads = Hosted(self.db.database()).leads();
+        let leads = self.db.database().leads();
         if has_certificate {
             let event = Event::new(None, JOIN, Outcome::Begun);
             let event = Event { from: Some(&from), ..event };

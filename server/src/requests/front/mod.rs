@@ -24,7 +24,6 @@ use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTI
 use axum::http::{Extensions, HeaderMap, HeaderName, HeaderValue, Request, Response};
 use axum::response::IntoResponse;
 use blockdb::api::remote::status::status_of;
-use blockdb::hosting::Hosted;
 use blockdb::{Code, Error};
 use futures_util::FutureExt;
 use futures_util::future::{self, BoxFuture, Either};
@@ -186,7 +185,7 @@ impl Handler for Front {
 impl Front {
     /// Passes requests to `routes`.
     pub fn new(routes: impl Routes, running: Arc<Running>) -> Self {
-        let id_prefix = format!("{:x}-", Hosted(running.database()).wall_us() as u64);
+        let id_prefix = format!("{:x}-", running.database().wall_us() as u64);
         let routes = Box::new(routes);
         let next = AtomicU64::new(1);
         Front { routes, running, id_prefix, next, bodies: Arc::default() }

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb::hosting::access::Guard;
-use blockdb::hosting::node::LocalReplica;
 use blockdb::hosting::node::raft::Permit;
 use blockdb::hosting::system::Mutex;
 use blockdb::{
@@ -91,7 +90,7 @@ impl Transactions {
 
     /// The permit to write now, if this node leads its cluster. A single server always has the same one.
     fn permit(&self) -> Option<Permit> {
-        LocalReplica(self.all.db.database()).permit().ok().filter(|_| !self.is_over_groups)
+        self.all.db.database().permit().ok().filter(|_| !self.is_over_groups)
     }
 
     /// The request id under which the commit is stored. It contains the caller, so that no other caller finds the

@@ -1,7 +1,6 @@
 //! The route that describes the caller, so that a client can offer only what the token may do.
 
 use axum::http::Method;
-use blockdb::hosting::Hosted;
 use blockdb::hosting::access::Permission::{self, Audit, Follow, Grant, Prove, Read, Verify};
 use blockdb::hosting::access::{AUDIT_NAME, Principal};
 use blockdb::{Result, Timestamp};
@@ -36,7 +35,7 @@ async fn describe(call: Call) -> Answer {
 
 fn caller_of(app: &App) -> Result<Value> {
     let principal: Option<&Principal> = app.caller.as_ref().map(|it| &*it.guard.principal);
-    let read_only = Hosted(&app.engine).status().is_read_only;
+    let read_only = app.engine.status().is_read_only;
     let may = |collection: Option<&str>| -> Vec<&str> {
         let has = |permission: &&Permission| match (principal, collection) {
             (Some(principal), Some(name)) => principal.may(**permission, name),

@@ -2,7 +2,7 @@
 
 use axum::http::Method;
 use blockdb::hosting::access::{Needs, Permission};
-use blockdb::hosting::{Hosted, removals_of};
+use blockdb::hosting::removals_of;
 use blockdb::proof::{Assessment, Removals};
 use blockdb::{Code, Error, Result};
 use blockdb_console::inclusion;
@@ -121,14 +121,14 @@ async fn describe(call: Call) -> Answer {
 
 fn trust_of(app: &App, name: &str) -> Result<Trust> {
     app.check("trust", Needs::Sight, name, None)?;
-    let id = Hosted(&app.engine).collection(name)?.id;
+    let id = app.engine.collection(name)?.id;
     // Failures name places and the collections of others.
     let principal = app.caller.as_ref().map(|caller| &caller.guard.principal);
     let is_operator = principal.is_none_or(|it| it.may_everywhere(Permission::Operate));
     let shown = |failure: Option<String>| {
         failure.map(|why| if is_operator { why } else { "an operator can see the reason".into() })
     };
-    let is_local = |place: &str| is_next_to(place, Hosted(&app.engine).dir());
+    let is_local = |place: &str| is_next_to(place, app.engine.dir());
     let backups = app.backups.state().map(|state| Job {
         last: state.last_us,
         failure: shown(state.problem()),
