@@ -20,9 +20,9 @@ use blockdb::internals::disk::simulated::SimDisk;
 use blockdb::internals::ledger::{
     Ledger, LedgerOptions, LedgerPosition, PendingLeaf, Slot, StoredLeaf,
 };
-use blockdb::internals::shard::background::restart::RestartPoint;
-use blockdb::internals::shard::signing::signed::Signed;
-use blockdb::internals::table::BlockCache;
+use blockdb::internals::lsm::BlockCache;
+use blockdb::internals::shard::entry::signed::Signed;
+use blockdb::internals::shard::restart_point::RestartPoint;
 use blockdb::proof::keys::sign_statement;
 use blockdb::proof::{KeyKind, LeafKind, SigningKey, VerifierKey, commitment, root_at};
 use blockdb::{Document, Options, Result};

@@ -13,19 +13,25 @@ macro_rules! export {
 
 export!(
     access,
+    archive,
+    backup,
     collection,
     database,
     disk,
+    erasure,
     host,
     ledger,
     limits,
-    log,
+    lsm,
     maps,
+    query,
+    schema,
     shard,
-    table,
-    transaction
+    transaction,
+    verify,
+    wal
 );
 #[cfg(feature = "cluster")]
-export!(cluster);
+export!(raft);
 #[cfg(all(feature = "cluster", feature = "client"))]
-export!(groups);
+export!(sharding);

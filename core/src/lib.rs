@@ -48,15 +48,18 @@ mod access;
 // Programs use the exports below. This hides the module from the pages, but not from the lint for missing documentation.
 #[cfg_attr(doc, doc(hidden))]
 pub mod api;
+mod archive;
+mod backup;
 #[cfg(test)]
 mod cases;
-#[cfg(feature = "cluster")]
-mod cluster;
+mod checker;
+#[cfg(feature = "client")]
+mod client;
 mod collection;
 mod database;
 mod disk;
-#[cfg(all(feature = "cluster", feature = "client"))]
-mod groups;
+mod embedded;
+mod erasure;
 mod host;
 #[cfg_attr(doc, doc(hidden))]
 pub mod hosting;
@@ -65,11 +68,19 @@ pub mod hosting;
 pub mod internals;
 mod ledger;
 mod limits;
-mod log;
+mod lsm;
 mod maps;
+mod query;
+#[cfg(feature = "cluster")]
+mod raft;
+mod released;
+mod schema;
 mod shard;
-mod table;
+#[cfg(all(feature = "cluster", feature = "client"))]
+mod sharding;
 mod transaction;
+mod verify;
+mod wal;
 
 #[cfg(all(test, explored))]
 mod schedules;
@@ -105,38 +116,38 @@ pub use api::{
 #[cfg(feature = "client")]
 #[doc(inline)]
 pub use api::{ConnectOptions, Reads};
+pub use archive::ArchiveSettings;
+pub use backup::BackupReport;
+pub use backup::keep::Keep;
+pub use backup::restore::{RestoreReport, RestoredCollection, restore, restore_at};
+pub use backup::schedule::ScheduledBackups;
+pub use backup::scrub::{BackupState, VerifiedBackup};
 pub use collection::CollectionOptions;
 pub use collection::descriptor::Tombstone;
-pub use collection::query::{Aggregate, Aggregation, LeftOut, Period, Tally, Warning};
 pub use database::archive::ArchiveInfo;
 pub use database::archive::unused::{ArchiveOptions, ArchiveReport, UnusedObjects};
-pub use database::backup::BackupReport;
-pub use database::backup::keep::Keep;
-pub use database::backup::restore::{RestoreReport, RestoredCollection, restore, restore_at};
-pub use database::backup::schedule::ScheduledBackups;
-pub use database::backup::scrub::{BackupState, VerifiedBackup};
 pub use database::encrypt::EncryptionStatus;
-pub use database::erasure::expire::ExpiryReport;
-pub use database::erasure::file::AppliedErasures;
-pub use database::erasure::records::EraseOptions;
-pub use database::erasure::subjects::{
-    ErasedFrom, ErasureEntry, SubjectExport, SubjectOutcome, SubjectRecord, SubjectReport,
-};
 pub use database::model::IndexOptions;
 pub use database::proofs::ProveOptions;
 pub use database::proofs::export_tlog::TlogExport;
 pub use database::proofs::keyring::{KeyPair, KeySource};
 pub use database::repair::RepairReport;
 pub use database::stats::{CollectionStats, DatabaseStats, GrowthStats, IndexStats};
-pub use database::verify::{
-    ErasedBy, Fault, Interrupted, NotCompared, VerifiedCollection, VerifyOptions, VerifyReport,
-};
 pub use database::{Options, RecoveryReport};
-pub use disk::archive::ArchiveSettings;
 pub use disk::encryption::MasterKey;
 pub use document::{Document, DocumentRef, Object, Timestamp, Value};
+pub use erasure::expire::ExpiryReport;
+pub use erasure::file::AppliedErasures;
+pub use erasure::records::EraseOptions;
+pub use erasure::subjects::{
+    ErasedFrom, ErasureEntry, SubjectExport, SubjectOutcome, SubjectRecord, SubjectReport,
+};
 pub use error::{BulkStop, Code, Error, Reason, Result, Violation};
 pub use proof::answer::{AnswerOptions, Auditor};
+pub use query::{Aggregate, Aggregation, LeftOut, Period, Tally, Warning};
 pub use shard::environment::{Durability, Tuning};
 pub use shard::read::KeyRange;
 pub use transaction::{ErasedRevisions, OnError, TransactionOptions, TransactionState};
+pub use verify::{
+    ErasedBy, Fault, Interrupted, NotCompared, VerifiedCollection, VerifyOptions, VerifyReport,
+};

@@ -1,14 +1,14 @@
-//! Tests of the data of a node: copies of it, and data that differs from that of the other nodes. `core/src/cluster/tests`
+//! Tests of the data of a node: copies of it, and data that differs from that of the other nodes. `core/src/raft/tests`
 //! and the simulation in `tests/tests/cluster` test refused and interrupted copies in detail.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::process::Stdio;
 
-use blockdb::internals::cluster::data::receiving::ReceivingFolder;
-use blockdb::internals::cluster::membership::founding;
-use blockdb::internals::cluster::peer::{client, identity_target};
-use blockdb::internals::cluster::{LogId, Member, Membership, MissingEntries, Vote};
+use blockdb::internals::raft::data::receiving::ReceivingFolder;
+use blockdb::internals::raft::membership::founding;
+use blockdb::internals::raft::peer::{client, identity_target};
+use blockdb::internals::raft::{LogId, Member, Membership, MissingEntries, Vote};
 use blockdb::{
     Collection, CollectionOptions, ConnectOptions, Db, Options, Reads, VerifyOptions, doc,
 };

@@ -34,10 +34,10 @@ use std::process::Child;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use blockdb::internals::cluster::Member;
-use blockdb::internals::cluster::data::comparing::ends;
-use blockdb::internals::cluster::membership::founding;
 use blockdb::internals::host::simulated::Dice;
+use blockdb::internals::raft::Member;
+use blockdb::internals::raft::data::comparing::ends;
+use blockdb::internals::raft::membership::founding;
 use blockdb::{Db, Options};
 use blockdb_server::node::cluster::{Order, Question, ask, order};
 use blockdb_test_support::{clusters, wait};
@@ -405,10 +405,8 @@ fn run(test: &str, has_groups: bool) {
     let newest = all.iter().max_by_key(|ends| ends.iter().map(|end| end.end).sum::<u64>()).unwrap();
     assert!(!newest.is_empty());
     for machine in 0..MACHINES {
-        let differing = blockdb::internals::cluster::data::comparing::differing(
-            open(machine).database(),
-            newest,
-        );
+        let differing =
+            blockdb::internals::raft::data::comparing::differing(open(machine).database(), newest);
         assert_eq!(differing.unwrap(), Vec::<bytes::Bytes>::new(), "machine {}", machine + 1);
     }
 }

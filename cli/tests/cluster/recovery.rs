@@ -1,8 +1,8 @@
 //! Tests that a cluster continues from one remaining node, or from a backup.
 
 use blockdb::internals::access::{AccessRequest, Answer, NewToken};
-use blockdb::internals::cluster::Member;
-use blockdb::internals::cluster::membership::founding;
+use blockdb::internals::raft::Member;
+use blockdb::internals::raft::membership::founding;
 use blockdb::{CollectionOptions, ConnectOptions, Db, Options, doc};
 use blockdb_server::node::cluster::{Question, ask};
 use blockdb_test_support::server::Server;

@@ -10,8 +10,8 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use blockdb::internals::cluster::Member;
-use blockdb::internals::cluster::membership::founding;
+use blockdb::internals::raft::Member;
+use blockdb::internals::raft::membership::founding;
 use blockdb::{ConnectOptions, Db, Options};
 use blockdb_server::node::cluster::{Question, ask_as};
 #[cfg(unix)]

@@ -16,7 +16,7 @@ use crate::database::Database;
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
 use crate::shard;
-use crate::shard::commit::entry::Actor;
+use crate::shard::entry::Actor;
 
 /// Names are stored in every record that their owner writes, so their length is limited.
 const NAME_BYTES_MAX: usize = 128;

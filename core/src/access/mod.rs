@@ -1,7 +1,7 @@
 //! Authentication and authorization of a served database. Everything is denied unless a right allows it.
 //!
 //! ```text
-//!   token ──▶ Registry ──▶ Principal: a name and rights ──▶ Guard ──▶ the engine (api/guarded/mod.rs)
+//!   token ──▶ Registry ──▶ Principal: a name and rights ──▶ Guard ──▶ the engine (embedded/guarded/mod.rs)
 //!                ▲                                            │
 //!   records token/, role/ and tenant/ of `_system`            └──▶ AuditLog: the collection `_audit`
 //! ```
@@ -17,6 +17,7 @@ mod lists;
 mod pattern;
 mod permission;
 mod principal;
+pub(crate) mod protections;
 mod registry;
 mod repeats;
 mod role;

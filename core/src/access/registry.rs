@@ -24,7 +24,7 @@ use crate::shard::read::KeyRange;
 use crate::shard::state::View;
 
 /// Key prefixes of tokens, roles and tenants in the system collection.
-pub(super) const TOKEN: &str = crate::database::backup::restore::TOKEN_PREFIX;
+pub(super) const TOKEN: &str = crate::backup::restore::TOKEN_PREFIX;
 pub(super) const ROLE: &str = "role/";
 pub(super) const TENANT: &str = "tenant/";
 

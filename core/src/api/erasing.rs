@@ -10,9 +10,9 @@ use crate::api::operation::erasure::{
 use crate::api::operation::expiry::Expire;
 use crate::api::place::LogBound;
 use crate::database::archive::unused::{ArchiveOptions, ArchiveReport};
-use crate::database::erasure::expire::ExpiryReport;
-use crate::database::erasure::records::EraseOptions;
 use crate::document::Document;
+use crate::erasure::expire::ExpiryReport;
+use crate::erasure::records::EraseOptions;
 use crate::error::Result;
 use crate::transaction::ErasedRevisions;
 

@@ -5,14 +5,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::collection::IndexState;
 use crate::collection::descriptor::SchemaVersion;
-use crate::collection::query::EventTime;
 use crate::database::archive::ArchiveInfo;
 use crate::database::model::{IndexProgress, progress_of};
 use crate::document::{Document, Object, Timestamp};
 use crate::error::Violation;
 use crate::proof::answer::Definition;
 use crate::proof::{BlockHeader, Hash};
-use crate::shard::maps::MapProgress;
+use crate::query::EventTime;
+use crate::shard::derived::maps::schedule::MapProgress;
 use crate::shard::state::View;
 use crate::text::hex;
 
@@ -235,7 +235,7 @@ impl SettingsInfo {
         self.ended_field.as_deref() == Some(crate::proof::answer::followed::ENDED)
     }
 
-    /// How the collection reads the times of its events, for [`Filter::with_event_time`](crate::collection::query::Filter).
+    /// How the collection reads the times of its events, for [`Filter::with_event_time`](crate::query::Filter).
     pub fn event_time(&self) -> crate::Result<Option<std::sync::Arc<EventTime>>> {
         EventTime::of_settings([&self.time_field, &self.time_format, &self.time_zone])
     }

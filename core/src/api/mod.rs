@@ -11,15 +11,13 @@ pub mod aio;
 pub mod answers;
 pub mod calls;
 pub mod catalogue;
-pub(crate) mod checker;
 pub mod collection;
 pub mod db;
 pub mod diff;
-pub(crate) mod embedded;
 pub mod engine;
 mod erasing;
 pub mod find;
-pub(crate) mod guarded;
+pub(crate) mod guardable;
 pub mod incoming;
 pub mod info;
 pub mod leaves;
@@ -31,9 +29,6 @@ pub mod place;
 pub mod proofs;
 pub mod range;
 pub mod record;
-pub(crate) mod released;
-#[cfg(feature = "client")]
-pub mod remote;
 pub mod request;
 pub mod results;
 pub mod retries;
@@ -47,7 +42,6 @@ pub use collection::Collection;
 pub use db::Db;
 pub use db::subjects::SubjectOptions;
 pub use diff::{Change, ChangeKind, Diff, FieldChange};
-pub use embedded::{each, parts, version};
 pub use engine::{Events, Records};
 pub use find::{Explain, Find, FindQuery, IntoFilter, Page};
 pub use incoming::Incoming;
@@ -61,10 +55,6 @@ pub use place::{Event, LogBound, Place};
 pub use proofs::{Checked, check, check_with, unpack};
 pub use range::{IntoItem, KeyBounds, Keyed, Model};
 pub use record::{Record, RecordRef};
-#[cfg(feature = "client")]
-pub use remote::ConnectOptions;
-#[cfg(feature = "client")]
-pub use remote::reads::Reads;
 pub use request::RequestId;
 pub use results::{BulkCause, BulkError, BulkResult, InsertMany, Scan};
 pub use transaction::{
@@ -74,3 +64,17 @@ pub use trust::against::AgainstReport;
 pub use trust::{Observed, Trust, verifier_keys_from_file};
 pub use watch::{Stopper, Watch};
 pub use witness::{Cosigned, Witness, WitnessReply};
+
+#[cfg(feature = "client")]
+pub use crate::client::ConnectOptions;
+#[cfg(feature = "client")]
+pub use crate::client::reads::Reads;
+#[doc(hidden)]
+pub use crate::embedded::{each, parts, version};
+
+/// The public items of the private module `client`, under the path that programs use.
+#[cfg(feature = "client")]
+#[doc(hidden)]
+pub mod remote {
+    pub use crate::client::*;
+}

@@ -16,7 +16,7 @@ use crate::document::mistake::explain;
 use crate::error::{Error, Result, check_limit};
 use crate::host::suspension;
 use crate::limits::BATCH_RECORDS_MAX;
-use crate::shard::commit::requests::id_reused;
+use crate::shard::entry::requests::id_reused;
 use crate::text::without_mark;
 use crate::transaction::TransactionOptions;
 

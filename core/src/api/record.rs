@@ -7,12 +7,12 @@ use serde::ser::{Serialize, SerializeMap, SerializeStruct, Serializer};
 
 use crate::api::find::Page;
 use crate::api::place::{Event, LogBound};
-pub(crate) use crate::collection::query::source::transaction_id;
-use crate::collection::query::{Encoded, Projection, Provenance, TransactionId};
 use crate::document::{Document, DocumentRef, Timestamp};
 use crate::error::{Code, Error, Result};
 use crate::ledger::{BorrowedBody, BorrowedLeaf, Slot, StoredLeaf};
 use crate::proof::{Leaf, LeafKind};
+pub(crate) use crate::query::source::transaction_id;
+use crate::query::{Encoded, Projection, Provenance, TransactionId};
 use crate::transaction::PROVISIONAL_SEQ;
 
 /// A committed document with its key and its position in the collection's log. With serde, it has the form of

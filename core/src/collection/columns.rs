@@ -1,8 +1,8 @@
 //! The setting `columns`: the fields that always have columns, and those that never have.
 
-use crate::collection::query::{FieldPath, Target};
 use crate::error::{Error, Result, check_limit};
 use crate::limits::NAMED_COLUMNS_MAX;
+use crate::query::{FieldPath, Target};
 
 /// Forbids all fields that are not named.
 const NO_OTHERS: &str = "-*";

@@ -9,12 +9,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::collection::index::{IndexDescriptor, IndexOptions};
 use crate::collection::name::validate_name_of;
-use crate::collection::query::words::WordFields;
-use crate::collection::query::{FieldPath, IndexFields, is_near};
-use crate::collection::schema::{DeclaredFields, Lookup};
 use crate::collection::{CollectionOptions, Settings};
 use crate::error::{Error, Result, check_limit};
 use crate::limits::INDEXES_MAX;
+use crate::query::words::WordFields;
+use crate::query::{FieldPath, IndexFields};
+use crate::schema::similar::is_near;
+use crate::schema::{DeclaredFields, Lookup};
 
 /// An index in the declaration of a collection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

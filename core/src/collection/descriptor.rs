@@ -101,7 +101,7 @@ pub struct Descriptor {
     pub holds: Vec<Hold>,
     /// The position of the newest leaf with a postponed erasure that is not complete (`shard/erasure/postponed.rs`).
     pub postponed_seq: Option<u64>,
-    /// The position of the leaf that begins this log, if the recovery of a group has added it (`shard/replica/renewal.rs`). It stays
+    /// The position of the leaf that begins this log, if the recovery of a group has added it (`shard/incarnation/renewal.rs`). It stays
     /// known when the collection moves.
     pub recovered_seq: Option<u64>,
     /// The incarnation before the recoveries since the collection was created or restored.

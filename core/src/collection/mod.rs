@@ -18,15 +18,12 @@ pub mod id;
 pub mod index;
 pub mod name;
 pub mod owner;
-pub mod query;
 pub mod render;
-pub mod schema;
 pub mod settings;
 
 pub use descriptor::{Descriptor, Status};
 pub use id::CollectionId;
 pub use index::{IndexDescriptor, IndexState};
-pub use schema::Schema;
 pub use settings::{CollectionOptions, Settings};
 
 /// The name of the system collection. It can be read like any other, but only administrative

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use crate::collection::columns::ColumnChoice;
 use crate::collection::declaration::IndexDeclaration;
-use crate::collection::query::path::argument;
-use crate::collection::query::{EventTime, FieldPath};
 use crate::disk::compression::Compression;
 use crate::document::{Object, Value};
 use crate::error::{Code, Error, Result};
+use crate::query::path::argument;
+use crate::query::{EventTime, FieldPath};
 
 /// A block is sealed at this number of encoded bytes even if it has few records. This limits the
 /// memory for sealing, and the data that a reader of one block must stream.

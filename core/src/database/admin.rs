@@ -4,7 +4,6 @@
 
 use crate::collection::descriptor::{ImportProfile, SchemaVersion, Tombstone};
 use crate::collection::name::{is_reserved, validate_name};
-use crate::collection::schema::Schema;
 use crate::collection::settings::is_confirmed;
 use crate::collection::{CollectionId, CollectionOptions, Descriptor, Status};
 use crate::database::Database;
@@ -13,8 +12,9 @@ use crate::document::{Document, Value};
 use crate::error::{Code, Error, Result, check_limit};
 use crate::limits::IMPORT_PROFILE_BYTES_MAX;
 use crate::proof::{self, LeafKind};
+use crate::schema::Schema;
 use crate::shard::commit::acts::Act;
-use crate::shard::commit::entry::Actor;
+use crate::shard::entry::Actor;
 use crate::shard::erasure::retention::Retention;
 use crate::shard::signing::fetch_signed_leaves;
 use crate::shard::state::View;
@@ -264,7 +264,7 @@ impl Database {
     }
 }
 
-pub(super) fn refuse_system(name: &str, what: &str) -> Result<()> {
+pub(crate) fn refuse_system(name: &str, what: &str) -> Result<()> {
     match is_reserved(name) {
         true => Err(Error::new(
             Code::PermissionDenied,

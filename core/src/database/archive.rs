@@ -10,9 +10,9 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::archive::{Archive, ArchiveSettings, Identity, SETTINGS_FILE, Stores};
 use crate::database::scope::Scope;
 use crate::database::{Database, Options};
-use crate::disk::archive::{Archive, ArchiveSettings, Identity, SETTINGS_FILE, Stores};
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::host::Background;

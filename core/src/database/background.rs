@@ -175,7 +175,7 @@ impl Workers {
 /// The state that a worker thread owns.
 struct Worker {
     name: &'static str,
-    /// Its index in [`WorkerHealth`](crate::shard::background::workers::WorkerHealth).
+    /// Its index in [`WorkerHealth`](crate::shard::environment::workers::WorkerHealth).
     number: usize,
     shard: Arc<Shard>,
     stop: Arc<CancelFlag>,

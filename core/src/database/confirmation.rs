@@ -1,10 +1,10 @@
 //! Changes of rules that cannot be undone, or that hide protected records. Each is refused with its count until the caller
 //! confirms it.
 
-use crate::collection::query::{FieldPath, Filter};
 use crate::collection::{Descriptor, Settings};
 use crate::error::{Code, Error, Result};
 use crate::limits::{RETAIN_MIN_DAYS_MAX, RETAIN_MIN_UNCONFIRMED_DAYS_MAX};
+use crate::query::{FieldPath, Filter};
 use crate::shard::Shard;
 use crate::shard::erasure::postponed::count_due;
 use crate::shard::erasure::retention::Retention;
@@ -28,7 +28,7 @@ pub(super) fn check_minimum(before_days: u64, next: &Settings, is_confirmed: boo
 }
 
 /// Fails if the descriptor `next` lets records of `view` expire at once, or hides records under a legal hold.
-pub(super) fn check_harmless(view: &View, next: &Descriptor, shard: &Shard) -> Result<()> {
+pub(crate) fn check_harmless(view: &View, next: &Descriptor, shard: &Shard) -> Result<()> {
     let before = &*view.descriptor;
     let name = &next.name;
     let now_us = latest_time_us(shard);

@@ -15,14 +15,14 @@
 use std::collections::BTreeSet;
 
 use crate::collection::declaration::IndexDeclaration;
-use crate::collection::schema::SubjectMarks;
 use crate::collection::{CollectionOptions, Descriptor};
 use crate::database::Database;
 use crate::document::{Document, Object};
 use crate::error::{Code, Error, Reason, Result};
 use crate::ledger::Slot;
+use crate::schema::SubjectMarks;
 use crate::shard::commit::acts::Act;
-use crate::shard::commit::entry::Actor;
+use crate::shard::entry::Actor;
 use crate::shard::state::View;
 
 /// The parts of a declaration that a collection lacks.

@@ -130,7 +130,7 @@ pub(crate) fn is_url(path: &Path) -> bool {
 }
 
 /// Refuses to create a folder whose name other databases interpret differently.
-pub(super) fn refuse_no_folder(dir: &Path) -> Result<()> {
+pub(crate) fn refuse_no_folder(dir: &Path) -> Result<()> {
     let name = dir.to_string_lossy();
     let advice = if name == IN_MEMORY || name.starts_with("file::memory:") {
         "only `open` with the path `:memory:` makes a database in memory"

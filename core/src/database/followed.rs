@@ -2,7 +2,6 @@
 //! that the follower has reached. The gaps are a record of the collection itself.
 
 use crate::collection::Descriptor;
-use crate::collection::query::Warning;
 use crate::database::Database;
 use crate::database::admin::refuse_system;
 use crate::database::scope::Scope;
@@ -14,8 +13,9 @@ use crate::proof::answer::LogFacts;
 use crate::proof::answer::followed::{
     Coverage, Doubt, Gap, POSITION_KEY, coverage_key, is_journal_name,
 };
+use crate::query::Warning;
 use crate::shard::commit::acts::Act;
-use crate::shard::commit::entry::Actor;
+use crate::shard::entry::Actor;
 use crate::shard::state::View;
 use crate::shard::two_phase::Reach;
 

@@ -8,25 +8,22 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
+use crate::archive::Archive;
 use crate::collection::{Descriptor, SYSTEM_NAME};
 use crate::database::background::Crew;
 use crate::database::others::OtherGroups;
 use crate::database::proofs::keyring::SharedKeyring;
 use crate::database::recovery::SHARD;
-use crate::database::verify::verdict::ReportSource;
-use crate::database::verify::{Verification, VerifyOptions, VerifyReport};
 use crate::database::{Database, Options};
-use crate::disk::archive::Archive;
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
 use crate::ledger::StoredLeaf;
-use crate::proof::LogName;
 use crate::shard::Shard;
-use crate::shard::background::restart::{PartOf, RestartPoint};
 use crate::shard::commit::acts::Act;
-use crate::shard::placement::directory::Listing;
-use crate::shard::replica::level::Levels;
+use crate::shard::environment::level::Levels;
+use crate::shard::restart_point::{PartOf, RestartPoint};
+use crate::shard::state::directory::Listing;
 
 /// The folder with the folders of the other groups.
 pub(crate) const GROUPS: &str = "groups";
@@ -38,7 +35,7 @@ pub(crate) fn group_dir(dir: &Path, number: u32) -> PathBuf {
 
 /// What the groups of a database have in common.
 #[derive(Debug, Default)]
-pub(super) struct Groups {
+pub(crate) struct Groups {
     /// The options for further groups; `None` if the database shares no resources.
     options: Option<Options>,
     /// The open groups except group 0.
@@ -252,86 +249,11 @@ impl Database {
         })
     }
 
-    /// Verifies the database, or one collection of it. Returns `invalid_argument` if options
-    /// contradict each other or name something that does not exist.
-    pub fn verify(
-        &self,
-        options: &VerifyOptions,
-        progress: &(dyn Fn(u64, u64) + Sync),
-    ) -> Result<VerifyReport> {
-        let mut report = self.verify_groups(options, progress)?;
-        report.assess(options, ReportSource::Folder)?;
-        Ok(report)
-    }
-
-    fn verify_groups(
-        &self,
-        options: &VerifyOptions,
-        progress: &(dyn Fn(u64, u64) + Sync),
-    ) -> Result<VerifyReport> {
-        let others = self.groups.open();
-        let of_name = |name: &str| {
-            others
-                .iter()
-                .find(|group| group.shard.snapshot().by_name(name).is_ok())
-                .map_or(self, |group| &**group)
-        };
-        if others.is_empty() || options.collection.is_some() {
-            let group = options.collection.as_deref().map_or(self, of_name);
-            return Verification::new(group, options).run(progress);
-        }
-        let groups: Vec<&Database> =
-            std::iter::once(self).chain(others.iter().map(|group| &**group)).collect();
-        // After a restore, a collection continues logs with other numbers.
-        let of_log = |log_name: &str| {
-            let found = groups.iter().copied().find(|group| group.has_log(log_name));
-            found.unwrap_or_else(|| of_name(LogName::of(log_name).name)).shard.env.group
-        };
-        let total: u64 = groups.iter().map(|group| group.leaves_in_blocks()).sum();
-        let mut report = VerifyReport::default();
-        let mut before = 0;
-        for &group in &groups {
-            if report.interrupted.is_some() {
-                let number = group.shard.env.group;
-                report
-                    .not_checked
-                    .push(format!("group {number}: the run was interrupted before it"));
-                continue;
-            }
-            let leaves = group.leaves_in_blocks();
-            let own = options.of_group(&|log_name| of_log(log_name) == group.shard.env.group)?;
-            let part =
-                Verification::new(group, &own).run(&|done, _| progress(before + done, total))?;
-            before += leaves;
-            report.add(part);
-        }
-        Ok(report)
-    }
-
     /// Whether a collection of this group has a log with this name.
     pub(crate) fn has_log(&self, log_name: &str) -> bool {
         let state = self.shard.snapshot();
         let mut descriptors = state.collections.values().map(|view| &view.descriptor);
         descriptors.any(|it| it.status.is_own() && it.log_name() == log_name)
-    }
-
-    fn leaves_in_blocks(&self) -> u64 {
-        let state = self.shard.snapshot();
-        state.collections.values().map(|view| view.collection.ledger.position().end_seq).sum()
-    }
-}
-
-impl VerifyReport {
-    /// Adds the report about another group.
-    pub(crate) fn add(&mut self, other: VerifyReport) {
-        self.collections.extend(other.collections);
-        self.faults.extend(other.faults);
-        self.not_checked.extend(other.not_checked);
-        self.not_compared = self.not_compared.take().or(other.not_compared);
-        self.interrupted = self.interrupted.take().or(other.interrupted);
-        self.erased_by = self.erased_by.take().or(other.erased_by);
-        self.assessment.requirements.extend(other.assessment.requirements);
-        self.set_seconds(self.seconds + other.seconds);
     }
 }
 

@@ -1,6 +1,6 @@
 //! Other processes that use the folder of a database. The process that has the folder open is its *owner*. The others are its
 //! *guests*: the owner serves them over the socket in the folder. When the owner ends, a guest becomes the next one
-//! (`api/db/shared_folder.rs`).
+//! (`embedded/shared_folder.rs`).
 //!
 //! The system lets those users connect who can open the folder for writing. If the database is encrypted, both sides also prove
 //! that they have its keys. Otherwise somebody without them could read the database through the owner, or serve the guests

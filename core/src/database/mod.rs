@@ -17,15 +17,15 @@ pub mod admin;
 mod app;
 pub mod archive;
 pub mod background;
-pub mod backup;
-mod confirmation;
+pub(crate) mod confirmation;
 mod declaration;
 pub mod encrypt;
-pub mod erasure;
+pub(crate) mod fault;
 pub(crate) mod folder_lock;
 mod followed;
-mod groups;
+pub(crate) mod groups;
 pub mod guests;
+pub(crate) mod hosted;
 pub mod leader;
 pub mod memory;
 pub mod model;
@@ -36,14 +36,16 @@ pub mod proofs;
 mod provable;
 pub mod recovery;
 pub mod repair;
-mod scope;
+pub(crate) mod restored;
+pub(crate) mod scope;
 mod spent;
 pub mod stats;
-pub mod verify;
 
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::backup::BackupActivity;
+use crate::database::recovery::recheck;
 use crate::disk::VfsLock;
 use crate::disk::encryption::key::Secret;
 use crate::error::Result;
@@ -106,24 +108,24 @@ pub struct Database {
     closed: AtomicBool,
     /// The options, if the database was opened read-only. Such a handle shows one state of the
     /// folder until [`Database::open_again`] is called.
-    reopening: Option<Options>,
+    pub(crate) reopening: Option<Options>,
     /// The options, until the log of the Raft group has been applied.
     unfinished: Arc<Mutex<Option<Options>>>,
     /// The connection to the leader of the cluster.
     pub leader: leader::LeaderLink,
-    backup_activity: Arc<backup::BackupActivity>,
+    pub(crate) backup_activity: Arc<BackupActivity>,
     /// The size of the audit events of each tenant.
     pub(crate) audit_bytes: Arc<Spent>,
     /// The other groups, if this is group 0.
-    groups: Arc<Groups>,
+    pub(crate) groups: Arc<Groups>,
     /// Group 0, if this is another group.
-    parent: Option<Parent>,
+    pub(crate) parent: Option<Parent>,
 }
 
 impl Database {
     /// Opens the database in `dir`.
     pub fn open(dir: &Path, options: &Options) -> Result<Arc<Database>> {
-        let opened = verify::recheck::open(dir, options)?;
+        let opened = recheck::open(dir, options)?;
         assert_eq!(opened.lock.is_none(), options.read_only, "exactly the writer locks the folder");
         let sharing = opened.crew.map(|crew| Options { crew: Some(crew), ..options.clone() });
         let options = sharing.as_ref().unwrap_or(options);

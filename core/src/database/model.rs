@@ -6,7 +6,6 @@ use crate::collection::declaration::IndexDeclaration;
 use crate::collection::descriptor::SchemaVersion;
 pub use crate::collection::index::IndexOptions;
 use crate::collection::index::{IndexDescriptor, IndexState};
-use crate::collection::schema::Schema;
 use crate::collection::{CollectionId, Descriptor};
 use crate::database::Database;
 use crate::database::admin::refuse_system;
@@ -15,8 +14,9 @@ use crate::error::{Code, Error, Reason, Result, Violation, check_limit};
 use crate::host::supervision;
 use crate::limits::INDEXES_MAX;
 use crate::proof::LeafKind;
+use crate::schema::Schema;
 use crate::shard::commit::acts::Act;
-use crate::shard::commit::entry::Actor;
+use crate::shard::entry::Actor;
 use crate::shard::state::View;
 
 /// Limit of invalid documents listed when a schema is refused.

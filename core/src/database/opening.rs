@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::disk::damage::Damage;
 use crate::document::Timestamp;
 use crate::limits::{CLOCK_APART_MS_MAX, CLOCK_IDLE_MS_MAX};
-use crate::log::Position;
+use crate::wal::Position;
 
 /// The result of opening a database.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -89,7 +89,7 @@ impl RecoveryReport {
     }
 
     /// The warning about the removed end of the log, if anything was removed.
-    pub(super) fn cut_warning(&self, read_only: bool) -> Option<String> {
+    pub(crate) fn cut_warning(&self, read_only: bool) -> Option<String> {
         let file = self.log_file.as_ref()?;
         let offset = self.log_offset?;
         let place = format!("{file} at byte {offset}");

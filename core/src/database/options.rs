@@ -3,21 +3,21 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::archive::{ArchiveSettings, Stores};
 use crate::database::Database;
 use crate::database::background::Crew;
-use crate::database::backup::restore::LaterRetention;
 use crate::database::folder_lock::make_private_folder;
 use crate::database::groups::Parent;
 use crate::database::guests::{GuestServer, Participant};
 use crate::database::memory::is_in_memory;
 use crate::database::proofs::keyring::KeySource;
-use crate::disk::archive::{ArchiveSettings, Stores};
+use crate::database::restored::retention::LaterRetention;
 use crate::disk::encryption::{EncryptedVfs, MasterKey};
 use crate::error::{Error, Result};
 use crate::host::Host;
 use crate::limits::MEMORY_BYTES_MIN;
+use crate::shard::environment::repair_scope::RepairScope;
 use crate::shard::environment::{Durability, Tuning};
-use crate::shard::repair::rebuild::RepairScope;
 
 /// Options for opening a database. The defaults suit an embedded database on a server.
 #[derive(Clone, Debug)]

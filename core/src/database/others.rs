@@ -4,17 +4,17 @@ use std::fmt::Debug;
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::backup::BackupReport;
+use crate::backup::direct::{Attempt, Sent};
+use crate::backup::keep::Keep;
 use crate::collection::CollectionId;
 use crate::collection::descriptor::Tombstone;
 use crate::database::Database;
 use crate::database::archive::unused::Uses;
-use crate::database::backup::BackupReport;
-use crate::database::backup::direct::{Attempt, Sent};
-use crate::database::backup::keep::Keep;
 use crate::database::proofs::timestamps::KeptStamp;
 use crate::document::Document;
 use crate::error::Result;
-use crate::shard::commit::entry::Actor;
+use crate::shard::entry::Actor;
 use crate::shard::placement::carried::CarriedLeaf;
 
 /// The amount of data of a tenant.

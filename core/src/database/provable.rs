@@ -3,7 +3,6 @@
 
 use crate::collection::Descriptor;
 use crate::collection::index::IndexDescriptor;
-use crate::collection::query::IndexFields;
 use crate::database::Database;
 use crate::database::admin::refuse_system;
 use crate::database::model::{IndexProgress, no_index};
@@ -13,8 +12,9 @@ use crate::host::supervision;
 use crate::ledger::Slot;
 use crate::proof::LeafKind;
 use crate::proof::answer::Definition;
+use crate::query::IndexFields;
 use crate::shard::commit::acts::Act;
-use crate::shard::commit::entry::Actor;
+use crate::shard::entry::Actor;
 use crate::shard::state::View;
 
 impl Database {

@@ -1,39 +1,39 @@
 //! Opens a database: builds a running shard from the files. Each step depends only on the steps
 //! before it. Nothing is repaired silently; the report lists everything that was removed.
 
+pub(crate) mod recheck;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
 use crate::collection::{CollectionId, Descriptor, Settings, Status};
 use crate::database::background::Crew;
-use crate::database::backup::restore;
 use crate::database::folder_lock::{is_locked, missing, sync_name};
 use crate::database::groups::{check_part, crew_for, system_name};
 pub use crate::database::opening::RecoveryReport;
 use crate::database::opening::clock_doubt;
-use crate::database::{Options, archive, encrypt};
+use crate::database::{Options, archive, encrypt, restored};
 use crate::disk::{Vfs, VfsLock};
 use crate::document::Document;
 use crate::error::{Code, Error, Result, Storage};
 use crate::host::Background;
 use crate::ledger::Slot;
-use crate::log::{self, FrameKind, LogOptions, LogWriter, Recovered};
 use crate::proof::{LeafKind, Positions};
 use crate::shard::Shard;
-use crate::shard::background::restart::{Copied, PartOf, RestartPoint};
 use crate::shard::commit::committer::Work;
-use crate::shard::commit::entry::{self, BatchBuilder, NewRecord};
-use crate::shard::commit::requests::Mark;
 use crate::shard::commit::state::Journal;
+use crate::shard::entry::requests::Mark;
+use crate::shard::entry::{self, BatchBuilder, NewRecord, orders_erasure};
+use crate::shard::environment::level::Levels;
+use crate::shard::environment::repair_scope::RepairScope;
 use crate::shard::environment::{Durability, Environment};
-use crate::shard::erasure::log::orders_erasure;
-use crate::shard::placement::directory;
+use crate::shard::placement::registration;
 use crate::shard::read::KeyRange;
-use crate::shard::repair::rebuild::RepairScope;
 use crate::shard::replica::group_log;
-use crate::shard::replica::level::Levels;
+use crate::shard::restart_point::{Copied, PartOf, RestartPoint};
 use crate::shard::state::View;
+use crate::wal::{self, FrameKind, LogOptions, LogWriter, Recovered};
 
 pub(crate) use crate::database::folder_lock::{take_lock, wait_for_lock};
 
@@ -98,7 +98,7 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<Opened> {
             Some(options.repair.clone().filter(|it| *it == RepairScope::All).unwrap_or(restored))
         }
     };
-    let is_closed = !beside_writer && log::ends_at(vfs, &dir.join("log"), restart.log_synced)?;
+    let is_closed = !beside_writer && wal::ends_at(vfs, &dir.join("log"), restart.log_synced)?;
     // The first node of a cluster keeps the restart point of its last close as a single database while it writes.
     let is_untouched = is_closed && restart.clean && !is_member;
     if !options.read_only && !is_untouched {
@@ -152,7 +152,7 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<Opened> {
         }
     }
     shard.register(descriptors.into_values().collect())?;
-    directory::register(&shard)?;
+    registration::register(&shard)?;
     shard.env.levels.load(&shard)?;
     if options.member {
         // The node can commit before it has applied its log.
@@ -254,7 +254,7 @@ fn made_of_copy(dir: &Path, copied: Copied, read_only: bool) -> Result<RepairSco
     let shown = dir.display();
     match copied {
         Copied::Whole { .. } | Copied::Replica if !read_only => Ok(RepairScope::Restored),
-        Copied::Whole { .. } | Copied::Unfinished => Err(restore::unfinished(dir)),
+        Copied::Whole { .. } | Copied::Unfinished => Err(restored::unfinished(dir)),
         Copied::Replica => Err(Error::invalid(format!(
             "{shown} has an unfinished copy of a cluster's data; start its node to complete it: \
              `blockdb --db {shown} serve`"
@@ -410,7 +410,7 @@ fn replay(
     let env = &shard.env;
     let records_before = records(shard);
     let mut next_index = restart.applied + 1;
-    let mut each = |frame: log::Frame| {
+    let mut each = |frame: wal::Frame| {
         if frame.kind == FrameKind::Entry && orders_erasure(&frame.payload, env.database_id)? {
             // A crash may have interrupted the erasure, so the log may still contain the documents.
             shard.erasure.note_due();
@@ -432,7 +432,7 @@ fn replay(
         report.entries_replayed += 1;
         Ok(())
     };
-    let recovered = log::replay(
+    let recovered = wal::replay(
         &env.host.vfs,
         &env.dir.join("log"),
         env.database_id.0,
@@ -443,7 +443,7 @@ fn replay(
     assert_eq!(shard.snapshot().applied, next_index - 1, "only the replay applies entries");
     report.records_replayed = records(shard).saturating_sub(records_before);
     let cut_at =
-        recovered.cut_at.map(|at| (env.dir.join("log").join(log::segment_name(at.generation)), at));
+        recovered.cut_at.map(|at| (env.dir.join("log").join(wal::segment_name(at.generation)), at));
     report.note_cut(recovered.bytes_cut, cut_at, recovered.cut_whole_frame);
     report.clean = recovered.clean;
     Ok((recovered.end.generation > 0).then_some(recovered))

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 use crate::collection::SYSTEM_NAME;
 use crate::database::{Database, Options};
 use crate::error::Result;
-use crate::shard::repair::rebuild::{RepairScope, RepairedCollection};
+use crate::shard::environment::repair_scope::RepairScope;
+use crate::shard::repair::rebuild::RepairedCollection;
 use crate::shard::state::collection_not_found;
 use crate::sorting::ColdSort;
 

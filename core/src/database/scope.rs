@@ -11,7 +11,7 @@ use crate::shard::Shard;
 
 /// A handle of one group, without its locks, keys and threads.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Scope<'a> {
+pub(crate) struct Scope<'a> {
     /// The log of this group.
     pub shard: &'a Arc<Shard>,
     closed: &'a AtomicBool,
@@ -23,7 +23,7 @@ pub(super) struct Scope<'a> {
 }
 
 impl Database {
-    pub(super) fn scope(&self) -> Scope<'_> {
+    pub(crate) fn scope(&self) -> Scope<'_> {
         let Database { shard, closed, groups, .. } = self;
         Scope { shard, closed, is_full: self.is_full, groups, parent: self.parent.as_ref() }
     }

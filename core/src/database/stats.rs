@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::backup::schedule::ScheduledBackups;
 use crate::collection::name::is_reserved;
-use crate::database::backup::schedule::ScheduledBackups;
 use crate::database::model::progress_of;
 use crate::database::{Database, RecoveryReport};
 use crate::error::Result;

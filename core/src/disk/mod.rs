@@ -6,7 +6,6 @@
 //! - A new or renamed directory entry survives only after `sync_dir` of its folder.
 //! - After a failed sync, the state of all bytes written before it is unknown.
 
-pub mod archive;
 pub mod compression;
 mod content;
 pub mod damage;

@@ -18,9 +18,9 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, OnceLock, Weak};
 
-use super::archive::Archive;
 use super::damage::Damages;
 use super::{Access, Vfs, VfsFile};
+use crate::archive::Archive;
 use crate::error::{Error, Result, Storage};
 use crate::host::quick;
 use crate::host::sync::{Condvar, Mutex};

@@ -6,34 +6,28 @@
 //!
 //! An open [`Database`] does not show its shard. Its methods return what a host needs to know about it, as values.
 
-mod hosted;
 mod metrics;
 #[cfg(all(feature = "cluster", feature = "client"))]
 pub mod node;
-mod protections;
-mod removals;
-#[cfg(all(feature = "cluster", feature = "client"))]
-mod replica;
 mod sampling;
-mod snapshot;
 
 pub use blockdb_verifier::text;
-pub use hosted::{CommitSignal, FolderVersion, HostedStatus};
 pub use metrics::largest_collections;
-pub use protections::record_protections;
-pub use removals::removals_of;
 pub use sampling::{OldestCheck, Passes, Sample, Sampling};
-pub use snapshot::CollectionSnapshot;
 
+pub use crate::access::protections::record_protections;
 pub use crate::collection::CollectionId;
 pub use crate::database::Database;
+pub use crate::database::hosted::snapshot::CollectionSnapshot;
+pub use crate::database::hosted::{CommitSignal, FolderVersion, HostedStatus};
 pub use crate::database::memory::{IN_MEMORY, is_in_memory};
 pub use crate::database::opening::{clock_doubt, span, times_apart};
 pub use crate::disk::damage::Damage;
+pub use crate::erasure::removals::removals_of;
+pub use crate::shard::entry::signed::Signed;
 pub use crate::shard::erasure::unremoved::WaitingRemovals;
 pub use crate::shard::operations::EffortStats;
 pub use crate::shard::repair::rebuild::Lost;
-pub use crate::shard::signing::signed::Signed;
 
 /// Tokens, roles, tenants and the audit log.
 pub mod access {
@@ -46,15 +40,13 @@ pub mod access {
 
 /// Backups and archives in buckets, their schedule, and the copy that a monitor keeps.
 pub mod backups {
-    pub use crate::database::backup::direct::{Attempt, Bucket, Head, Sent};
-    pub use crate::database::backup::mirror::{CopiedLog, Kept, Mirror};
-    pub use crate::database::backup::partial::group_names;
-    pub use crate::database::backup::schedule::BackupSchedule;
-    pub use crate::database::backup::scrub::{ScrubCursor, ScrubSlice, Scrubbed, Scrubber};
-    pub use crate::database::backup::succession::{behind_original, taken_over};
-    pub use crate::disk::archive::{
-        ObjectStore, Place, SETTINGS_FILE, Stores, is_object, test_store,
-    };
+    pub use crate::archive::{ObjectStore, Place, SETTINGS_FILE, Stores, is_object, test_store};
+    pub use crate::backup::direct::{Attempt, Bucket, Head, Sent};
+    pub use crate::backup::mirror::{CopiedLog, Kept, Mirror};
+    pub use crate::backup::partial::group_names;
+    pub use crate::backup::schedule::BackupSchedule;
+    pub use crate::backup::scrub::{ScrubCursor, ScrubSlice, Scrubbed, Scrubber};
+    pub use crate::backup::succession::{behind_original, taken_over};
     pub use crate::maps::audit::Finding;
 }
 
@@ -63,21 +55,22 @@ pub mod collections {
     pub use crate::collection::descriptor::{HOLDS, Hold, ImportProfile};
     pub use crate::collection::name::{is_reserved, validate_name};
     pub use crate::collection::owner::accepts_all;
-    pub use crate::collection::query::network::Network;
-    pub use crate::collection::query::words::{Phrase, QUOTES, WORDS};
-    pub use crate::collection::query::{
-        Cursor, Encoded, EventTime, FieldPath, Filter, Reached, Reading, Sort, Source, Target,
-        is_near, query_hash,
-    };
-    pub use crate::collection::schema::{Schema, SubjectMarks};
     pub use crate::collection::settings::{CONFIRM, Settings, parse_change};
     pub use crate::collection::{Descriptor, SYSTEM_NAME, Status};
+    pub use crate::query::network::Network;
+    pub use crate::query::words::{Phrase, QUOTES, WORDS};
+    pub use crate::query::{
+        Cursor, Encoded, EventTime, FieldPath, Filter, Reached, Reading, Sort, Source, Target,
+        query_hash,
+    };
+    pub use crate::schema::similar::is_near;
+    pub use crate::schema::{Schema, SubjectMarks};
 }
 
 /// The checker of signed logs that serves `verify` and the monitor, and its rules for erasures, drops and restores.
 pub mod checker {
-    pub use crate::api::checker::{Checker, LogMemory, Resumed, SignedLog};
-    pub use crate::database::verify::judge::{
+    pub use crate::checker::{Checker, LogMemory, Resumed, SignedLog};
+    pub use crate::verify::judge::{
         Event, Judge, Judged, ReadLeaves, Rules, Sources, Tally, Waiting, Watch, Watches,
         judge_time, kept,
     };

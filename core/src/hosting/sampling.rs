@@ -18,9 +18,9 @@ use serde::Serialize;
 use crate::api::Db;
 use crate::collection::CollectionId;
 use crate::database::Database;
-use crate::database::verify::{Fault, VerifyOptions, VerifyReport};
 use crate::error::Result;
 use crate::shard::operations::Pass;
+use crate::verify::{Fault, VerifyOptions, VerifyReport};
 
 /// While other collections wait, one gets at most `1 / SHARES` of a sample.
 const SHARES: u64 = 4;

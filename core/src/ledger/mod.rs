@@ -57,9 +57,9 @@ use crate::disk::pool::FilePool;
 use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
 use crate::limits::LEDGER_SEGMENT_BYTES;
+use crate::lsm::cache::{BlockCache, CacheKey};
+use crate::lsm::filter;
 use crate::proof::{BlockHeader, Hash, Positions};
-use crate::table::cache::{BlockCache, CacheKey};
-use crate::table::filter;
 
 pub use archive::{
     ArchivedPart, ArchivedSource, Change, Depth, Destination, Followed, OldestLocal, Reference,

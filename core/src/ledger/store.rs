@@ -30,10 +30,9 @@ use crate::disk::pool::FilePool;
 use crate::disk::{Access, DirEntry, VfsFile};
 use crate::error::{Code, Error, Result, Storage};
 use crate::host::quick;
-use crate::host::sync::ArcSwap;
 use crate::host::sync::atomic::{AtomicU8, AtomicU64, Ordering};
-use crate::host::sync::{Mutex, MutexGuard};
-use crate::table::cache::{BlockCache, Kind};
+use crate::host::sync::{ArcSwap, Mutex, MutexGuard};
+use crate::lsm::cache::{BlockCache, Kind};
 
 /// Number of files in [`Store::files`]. With fewer, random reads of two gigabytes would search the pool for most files.
 const FILES_MAX: usize = 128;

@@ -10,8 +10,8 @@ use super::format::footer::{IndexEntry, SparseIndex, Trailer};
 use super::format::leaf::Tally;
 use super::position::LedgerPosition;
 use crate::disk::header::HEADER_BYTES;
+use crate::lsm::cache::{BlockCache, Kind};
 use crate::proof::Hash;
-use crate::table::cache::{BlockCache, Kind};
 
 /// A finished segment, described by its trailer.
 #[derive(Debug)]

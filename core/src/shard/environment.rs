@@ -5,12 +5,19 @@
 //! the ledger yet. The rest is reserved for temporary buffers. The cache also uses the memory that memtables do not need
 //! at the moment.
 
+pub mod column_queue;
+pub mod level;
+pub mod paced;
+pub mod repair_scope;
+pub mod resources;
+pub mod workers;
+
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use crate::archive::Archive;
 use crate::collection::CollectionId;
-use crate::disk::archive::Archive;
 use crate::disk::found::read_found;
 use crate::disk::pool::FilePool;
 use crate::error::{Code, Error, Result, Storage};
@@ -22,15 +29,14 @@ use crate::host::suspension::{self, Resumable};
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::host::sync::{Condvar, Mutex};
 use crate::host::trusted::TrustedClock;
-use crate::shard::background::paced::PacedQueue;
-use crate::shard::background::workers::WorkerHealth;
-use crate::shard::columns::ColumnWork;
-use crate::shard::derived;
+use crate::lsm::{BlockCache, CompactionOptions};
+use crate::shard::environment::column_queue::ColumnWork;
+use crate::shard::environment::level::Levels;
+use crate::shard::environment::paced::PacedQueue;
+use crate::shard::environment::repair_scope::RepairScope;
+use crate::shard::environment::resources::{Resources, Usage};
+use crate::shard::environment::workers::WorkerHealth;
 use crate::shard::operations::Efforts;
-use crate::shard::repair::rebuild::RepairScope;
-use crate::shard::replica::level::Levels;
-use crate::shard::resources::{Resources, Usage};
-use crate::table::{BlockCache, CompactionOptions};
 
 /// When an acknowledged write is durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -273,16 +279,6 @@ impl Environment {
         let work = env.work.clone();
         env.pool.damages().listen(Arc::new(move || work.notify()));
         env
-    }
-
-    /// Notes that a state of the shard was published, for work on optional files that waits for a new descriptor.
-    pub(in crate::shard) fn note_published(&self) {
-        derived::queues(self).for_each(PacedQueue::note_published);
-    }
-
-    /// Ends the rests of the work on optional files that are over. Returns when to call this again, in monotonic microseconds.
-    pub fn end_rests(&self) -> Option<u64> {
-        derived::queues(self).filter_map(PacedQueue::end_rest).min()
     }
 
     /// Replaces the archive, which has no settings at first.

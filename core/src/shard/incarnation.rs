@@ -3,7 +3,9 @@
 //!
 //! Checkpoints signed after the backup are not in the copy, but clients remember them. To avoid contradicting them,
 //! each restored log continues under a new origin, for which nothing was signed yet. Its first leaf names the log it
-//! continues. A replica that continues without the majority of its group does the same (`replica/renewal.rs`).
+//! continues. A replica that continues without the majority of its group does the same (`shard/incarnation/renewal.rs`).
+
+pub mod renewal;
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -14,12 +16,12 @@ use crate::document::{Document, Object, Timestamp, Value};
 use crate::error::{Code, Error, Result};
 use crate::proof::{self, Erasure, LeafKind, Positions};
 use crate::shard::Shard;
-use crate::shard::background::restart::{Copied, RestartPoint};
 use crate::shard::commit::acts::{Act, add_own_leaf};
 use crate::shard::commit::committer::Work;
-use crate::shard::commit::entry::BatchBuilder;
+use crate::shard::entry::BatchBuilder;
 use crate::shard::environment::Environment;
-use crate::shard::placement::directory::retire_groups;
+use crate::shard::placement::registration::retire_groups;
+use crate::shard::restart_point::{Copied, RestartPoint};
 use crate::shard::state::{ShardState, View};
 use crate::sorting::ColdSort;
 
@@ -55,21 +57,6 @@ pub struct CommonEnd {
     pub time_us: i64,
     /// End of each collection's ledger.
     pub ends: BTreeMap<CollectionId, u64>,
-}
-
-/// How a log began that is not the first one of its name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Beginning {
-    /// By a restore, or by the recovery of its group.
-    Restored {
-        /// The position of the leaf that has begun it.
-        seq: u64,
-    },
-    /// As a new collection.
-    Created {
-        /// The incarnation of the dropped collection with this name, if the database knows one.
-        earlier: Option<u64>,
-    },
 }
 
 /// Returns which of the records `erased` have a later revision. This follows from the leaves without the keys.

@@ -11,18 +11,17 @@ use std::sync::Arc;
 
 use crate::collection::CollectionId;
 use crate::collection::index::IndexDescriptor;
-use crate::collection::query::index_key::OVERFLOW_KEY;
-use crate::collection::query::{IndexFields, IndexKeys};
 use crate::document::{Document, Object};
 use crate::error::{Code, Error, Result};
-use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use crate::host::sync::{ArcSwap, ArcSwapOption};
+use crate::host::sync::{ArcSwap, ArcSwapOption, Mutex};
+use crate::lsm::manifest::IndexTables;
+use crate::lsm::{Manifest, MemTable, TableFiles, TableSet};
 use crate::proof::answer::Definition;
+use crate::query::index_key::OVERFLOW_KEY;
+use crate::query::{IndexFields, IndexKeys};
 use crate::shard::environment::Environment;
 use crate::shard::open_collection::OpenCollection;
-use crate::table::manifest::IndexTables;
-use crate::table::{Manifest, MemTable, TableFiles, TableSet};
 
 /// Key of a marker entry. It exists if some record has an array in an indexed field. Queries then use only one bound of
 /// a range, and do not use the order of the index as the order of records. No encoded value begins with this byte.

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::collection::query::words::WordFields;
 use crate::collection::{CollectionId, Descriptor, IndexDescriptor};
 use crate::disk::DirEntry;
 use crate::disk::damage::unless_corrupt;
@@ -16,19 +15,17 @@ use crate::error::{Code, Error, Result, Storage};
 use crate::host::sync::atomic::Ordering;
 use crate::ledger::{LedgerPosition, Slot, StoredLeaf};
 use crate::proof::LeafKind;
-use crate::shard::Shard;
-use crate::shard::columns;
+use crate::query::words::WordFields;
 use crate::shard::derived::{DerivedFiles, Tables};
 use crate::shard::environment::Environment;
+use crate::shard::environment::repair_scope::RepairScope;
 use crate::shard::index::{Index, enter_recovered};
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::opening::Opening;
-use crate::shard::pending;
-use crate::shard::repair::rebuild::{
-    RepairScope, RepairedCollection, accepts_losses, has_lost_tables,
-};
+use crate::shard::repair::rebuild::{RepairedCollection, accepts_losses, has_lost_tables};
+use crate::shard::{Shard, columns, pending};
 
-use crate::table::{Manifest, MemTable, TableFiles, TableSet};
+use crate::lsm::{Manifest, MemTable, TableFiles, TableSet};
 
 /// Number of entries that a rebuilt memtable gets at once. Large batches are faster than single entries.
 pub(super) const REBUILT_AT_ONCE: usize = 4096;

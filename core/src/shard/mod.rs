@@ -15,18 +15,25 @@
 //!
 //! | folder | job |
 //! |---|---|
+//! | `environment/` | the settings, caches and queues that all collections share |
+//! | `entry/` | the log entries and their encoding |
+//! | `prepared/` | the entries and the replicated state of two-phase commit |
+//! | `open_collection/` | the files and memtables of one collection |
+//! | `state/` | the published snapshot |
 //! | `commit/` | the path of a write, from the queue to the published state |
 //! | `read/` | reads and queries of one snapshot |
 //! | `background/` | the table of jobs; blocks, tables, indexes and restart points |
 //! | `derived/` | the list of the kinds of files that are derived from the ledger |
 //! | `columns/` | files with the values of single fields, which make queries fast |
 //! | `maps/` | the runs and statements that prove answers |
-//! | `signing/` | signed and cosigned checkpoints |
+//! | `signing/` | signing checkpoints |
 //! | `erasure/` | retention, and removing documents from the files |
 //! | `repair/` | rebuilding derived data from the ledger |
 //! | `replica/` | the shard as one replica of a group |
-//! | `placement/` | the group of each collection, and moves between groups |
+//! | `placement/` | moves of collections between groups |
 //! | `two_phase/` | transactions over several groups |
+//!
+//! The parts form layers, which `core/tests/modules.rs` lists and checks.
 //!
 //! Invariants:
 //! - A block is written to the ledger only after the log frame of its seal is synced.
@@ -48,29 +55,33 @@
 //! the commit state, it may release key locks, take free ones, and take those of calls that a former leader has
 //! begun (`two_phase`). It never waits for a key lock.
 
+pub mod apply;
 pub mod archive;
 pub mod background;
 pub mod clock;
-pub mod collections;
 pub mod columns;
 pub mod commit;
 pub mod context;
 pub(crate) mod derived;
+pub mod entry;
 pub mod environment;
+pub mod epoch;
 pub mod erasure;
 pub mod incarnation;
 pub mod index;
 pub mod load;
 pub mod maps;
+pub mod member;
 pub mod open_collection;
 mod opening;
 pub mod operations;
 pub mod pending;
 pub mod placement;
+pub mod prepared;
 pub mod read;
 pub mod repair;
 pub mod replica;
-pub mod resources;
+pub mod restart_point;
 pub mod sessions;
 pub mod signing;
 pub mod state;
@@ -83,27 +94,29 @@ use crate::collection::{CollectionId, Descriptor};
 use crate::error::{Code, Error, Result};
 use crate::host::sync::atomic::Ordering;
 use crate::host::sync::{ArcSwap, Mutex};
+use crate::shard::background::departed;
+use crate::shard::background::departed::Departed;
 use crate::shard::background::jobs::Jobs;
 use crate::shard::background::rendering::Rendering;
-use crate::shard::background::restart::RestartPoint;
 use crate::shard::background::scope::Turns;
 use crate::shard::background::sealer::Sealer;
 use crate::shard::background::table_workers::TableWorkers;
-use crate::shard::collections::Collections;
 use crate::shard::commit::committer::{Committer, Work};
 use crate::shard::context::Context;
 use crate::shard::environment::Environment;
+use crate::shard::epoch::{Epoch, OwnEpoch, Permit};
 use crate::shard::erasure::expiry::Expiring;
 use crate::shard::erasure::log::LogCleaner;
 use crate::shard::erasure::purge::Purges;
 use crate::shard::erasure::removal::Removals;
+use crate::shard::member::Trail;
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::opening::Opening;
 use crate::shard::repair::heal::Heals;
-use crate::shard::replica::epoch::{Epoch, OwnEpoch, Permit};
-use crate::shard::replica::member::Trail;
+use crate::shard::restart_point::RestartPoint;
 use crate::shard::sessions::Sessions;
 use crate::shard::state::ShardState;
+use crate::shard::state::collections::Collections;
 use crate::shard::two_phase::{Machinery, Participant, Readers};
 
 /// One sequence of log entries and its collections.
@@ -125,7 +138,7 @@ pub struct Shard {
     /// The open transactions.
     pub(crate) sessions: Sessions,
     /// Named requests in progress.
-    requests: commit::requests::Turns,
+    requests: commit::deduplication::Turns,
     /// Schedules the expiry of records and the purges of dropped collections.
     pub(crate) purges: Purges,
     /// Removes erased documents from the log.
@@ -139,7 +152,7 @@ pub struct Shard {
     /// The damaged files that wait to be corrected or rebuilt.
     heals: Heals,
     /// The collections that have moved to another group, and whose files have to be deleted.
-    pub(crate) departed: placement::departed::Departed,
+    pub(crate) departed: departed::Departed,
     /// Moves segments to the archive.
     pub archiver: archive::Archiver,
     /// The state of the background jobs that have no field of their own.
@@ -197,14 +210,14 @@ impl Shard {
             tables: TableWorkers::default(),
             signing: signing::Signing::default(),
             sessions: Sessions::default(),
-            requests: commit::requests::Turns::default(),
+            requests: commit::deduplication::Turns::default(),
             purges: Purges::default(),
             expiring: Expiring::default(),
             trace: trace::Trace::default(),
             erasure: LogCleaner::default(),
             removals: Removals::default(),
             heals: Heals::default(),
-            departed: placement::departed::Departed::default(),
+            departed: Departed::default(),
             archiver: archive::Archiver::default(),
             jobs: Jobs::default(),
             rendering: Rendering::default(),

@@ -3,34 +3,34 @@
 //! Readers use `tables`, `pending` and `ledger`. `progress` is changed by the thread that applies entries, `sealing`
 //! and the end of the ledger by the sealer, and `manifest` by the table workers.
 
+pub mod cosigned;
 mod gate;
 mod leaves;
+pub(crate) mod note_file;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 pub use self::gate::Gate;
-use crate::collection::schema::Schema;
 use crate::collection::settings::BLOCK_BYTES_MAX;
 use crate::collection::{CollectionId, Settings};
 use crate::error::{Code, Error, Result, Storage};
 use crate::host::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use crate::host::sync::{ArcSwap, ArcSwapOption, Mutex};
 use crate::ledger::{Ledger, LedgerOptions, LedgerPosition};
-use crate::log::Position;
-use crate::proof::{Erasures, Hash};
+use crate::lsm::{Manifest, MemTable, TableFiles, TableSet};
+use crate::proof::{Erasures, Hash, Positions};
+use crate::schema::Schema;
 use crate::shard::columns::Columns;
+use crate::shard::entry::signed::SignedNote;
 use crate::shard::environment::Environment;
-use crate::shard::erasure::removal::Waiting;
-use crate::shard::incarnation::Beginning;
 use crate::shard::index::Index;
 use crate::shard::maps::Maps;
+use crate::shard::open_collection::cosigned::Cosigned;
 use crate::shard::operations::Operations;
 use crate::shard::pending::Pending;
-use crate::shard::signing::SignedNote;
-use crate::shard::signing::cosigned::Cosigned;
-use crate::table::{Manifest, MemTable, TableFiles, TableSet};
+use crate::wal::Position;
 
 /// Position of a collection in the sequence of entries, with its totals.
 /// The mutex `OpenCollection::progress` guards it.
@@ -431,4 +431,22 @@ impl OpenCollection {
     pub fn index(&self, id: u32) -> Option<Arc<Index>> {
         self.indexes.load().iter().find(|index| index.id == id).cloned()
     }
+}
+
+/// Erasures of one collection whose documents may still be in files: the leaves that order them, and the records.
+pub type Waiting = VecDeque<(u64, Positions)>;
+
+/// How a log began that is not the first one of its name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Beginning {
+    /// By a restore, or by the recovery of its group.
+    Restored {
+        /// The position of the leaf that has begun it.
+        seq: u64,
+    },
+    /// As a new collection.
+    Created {
+        /// The incarnation of the dropped collection with this name, if the database knows one.
+        earlier: Option<u64>,
+    },
 }

@@ -7,9 +7,9 @@ use crate::host::bugs::bug;
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::ledger::LedgerPosition;
-use crate::shard::background::restart::RestartPoint;
+use crate::shard::entry::signed::Signed;
 use crate::shard::repair::rebuild::RepairedCollection;
-use crate::shard::signing::signed::Signed;
+use crate::shard::restart_point::RestartPoint;
 
 /// State of an opening.
 pub(crate) struct Opening {

@@ -10,7 +10,7 @@ use crate::host::sync::RwLock;
 use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::ledger::{PendingLeaf, Slot as LedgerSlot, StoredLeaf};
 use crate::proof::{self, COMMITMENT_SHA256, Hash};
-use crate::shard::commit::entry::Part;
+use crate::shard::entry::Part;
 
 /// Estimated memory of a pending record in addition to its encoded bytes. A record that came alone needs more, one of a
 /// large batch less.

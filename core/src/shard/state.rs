@@ -5,6 +5,10 @@
 //! later set of tables contains everything that an older snapshot may see. Readers skip sequence numbers at or after
 //! the end of their view.
 
+pub mod catalog;
+pub mod collections;
+pub mod directory;
+
 use std::path::Path;
 use std::sync::Arc;
 
@@ -13,14 +17,14 @@ use imbl::OrdMap;
 use crate::collection::{CollectionId, Descriptor, Status};
 use crate::error::{Code, Error, Reason, Result};
 use crate::host::sync::atomic::Ordering;
-use crate::shard::collections::Collections;
-use crate::shard::commit::requests::Requests;
+use crate::shard::entry::requests::Requests;
+use crate::shard::entry::signed::Signed;
+use crate::shard::epoch::Epoch;
 use crate::shard::open_collection::OpenCollection;
-use crate::shard::placement::directory::Directory;
-use crate::shard::replica::epoch::Epoch;
-use crate::shard::replica::light::Light;
-use crate::shard::signing::signed::Signed;
-use crate::shard::two_phase::TwoPhase;
+use crate::shard::prepared::TwoPhase;
+use crate::shard::state::catalog::Light;
+use crate::shard::state::collections::Collections;
+use crate::shard::state::directory::Directory;
 use crate::sorting::ColdSort;
 
 /// A collection as of one applied entry.

@@ -1,4 +1,4 @@
-//! Commits the part that a transaction over several groups has in one of them. `groups/transactions/coordinator.rs` orders the steps.
+//! Commits the part that a transaction over several groups has in one of them. `sharding/transactions/coordinator.rs` orders the steps.
 //!
 //! First all parts are *checked*. From then on each holds all its locks, and keeps scans away from what it writes. Only then a
 //! part is logged, because that releases what it has read (`locks/prepared.rs`).
@@ -6,10 +6,10 @@
 use crate::error::{Code, Error, Result};
 use crate::proof::Hash;
 use crate::shard::commit::committer::{Committed, Work};
-use crate::shard::commit::entry::Proposal;
-use crate::shard::commit::requests::Mark;
+use crate::shard::entry::Proposal;
+use crate::shard::entry::requests::Mark;
+use crate::shard::prepared::{PrepareTerms, Share};
 use crate::shard::sessions::Ending;
-use crate::shard::two_phase::{PrepareTerms, Share};
 use crate::transaction::commit::{Commit, moved};
 use crate::transaction::locks::Owner;
 use crate::transaction::session::{Inner, Session, TransactionState};

@@ -14,10 +14,10 @@ use crate::host::offline;
 use crate::limits::BATCH_RECORDS_MAX;
 use crate::proof::LeafKind;
 use crate::shard::Shard;
-use crate::shard::commit::entry::{Actor, BatchBuilder, NewRecord, Proposal};
 use crate::shard::commit::throttle::throttle;
+use crate::shard::entry::{Actor, BatchBuilder, NewRecord, Proposal};
+use crate::shard::epoch::Permit;
 use crate::shard::open_collection::OpenCollection;
-use crate::shard::replica::epoch::Permit;
 use crate::shard::state::View;
 use crate::transaction::admission::Admitted;
 use crate::transaction::batches::{PreparedBatch, check_bytes};
@@ -191,7 +191,7 @@ pub(super) fn admit<'v>(
     }
     let bytes = || batches.iter().map(|(batch, _)| batch.bytes() as u64).sum();
     throttle(shard, std::iter::once(&**collection), bytes)?;
-    // The permit must be taken before the state is read (`shard/replica/epoch.rs`).
+    // The permit must be taken before the state is read (`shard/epoch.rs`).
     let permit = shard.permit()?;
     let count: usize = batches.iter().map(|(batch, _)| batch.count()).sum();
     let mut wanted = Vec::with_capacity(count);

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use crate::error::{Error, Reason, Result, Violation};
 use crate::ledger::Slot;
+use crate::lsm::Hit;
 use crate::shard::index::{Index, RecordKeys};
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::View;
-use crate::table::Hit;
 use crate::transaction::expect::Expect;
 use crate::transaction::prepare::Item;
 

@@ -9,8 +9,9 @@
 use crate::error::Result;
 use crate::shard::Shard;
 use crate::shard::commit::committer::{Committed, Work};
-use crate::shard::commit::entry::Actor;
-use crate::shard::commit::requests::{Mark, Turn};
+use crate::shard::commit::deduplication::Turn;
+use crate::shard::entry::Actor;
+use crate::shard::entry::requests::Mark;
 use crate::shard::state::View;
 use crate::transaction::batches::OnError;
 use crate::transaction::expect::Expect;

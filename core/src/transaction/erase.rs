@@ -10,17 +10,17 @@ use crate::host::sync::RwLockReadGuard;
 use crate::host::{offline, suspension};
 use crate::ledger::Slot;
 use crate::limits::{BATCH_RECORDS_MAX, LOCK_WAIT_MS_MAX};
+use crate::lsm::Entry;
 use crate::proof::answer::followed::GAPS_KEY;
 use crate::proof::{Erasure, LeafKind, Positions};
 use crate::shard::Shard;
 use crate::shard::commit::acts::add_own_leaf;
 use crate::shard::commit::committer::Work;
-use crate::shard::commit::entry::BatchBuilder;
+use crate::shard::entry::BatchBuilder;
+use crate::shard::environment::level::Level;
 use crate::shard::erasure::retention::Retention;
 use crate::shard::open_collection::OpenCollection;
-use crate::shard::replica::level::Level;
 use crate::shard::state::View;
-use crate::table::Entry;
 use crate::transaction::locks::{Deadline, LockManager, Mode, Owner, lock_of};
 use crate::transaction::write::{Caller, RELEASES_MAX};
 
@@ -85,7 +85,7 @@ pub fn erase(
 ) -> Result<LoggedErasure> {
     check_limit("the number of keys in an erasure", keys.len(), BATCH_RECORDS_MAX)?;
     let collection = &view.collection;
-    // The permit must be taken before the state is read (`shard/replica/epoch.rs`).
+    // The permit must be taken before the state is read (`shard/epoch.rs`).
     let permit = shard.permit()?;
     shard.env.levels.check_all_read(Level::Archives, "an erasure")?;
     let mut owner = locks.begin();

@@ -1,9 +1,9 @@
 //! What a write requires of its key: an insert needs a new key, and a put can name the revision that it follows.
 
 use crate::error::{Code, Error, Result};
+use crate::lsm::Hit;
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::View;
-use crate::table::Hit;
 use crate::transaction::duplicates::duplicate;
 use crate::transaction::prepare::Item;
 

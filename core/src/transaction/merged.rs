@@ -3,10 +3,10 @@
 
 use std::collections::{HashSet, VecDeque};
 
-use crate::collection::query::Sort;
 use crate::document::Document;
 use crate::error::{Error, Result};
 use crate::ledger::{Slot, StoredLeaf};
+use crate::query::Sort;
 use crate::shard::read::find::encoded;
 
 /// Order of the merged result.

@@ -7,7 +7,7 @@ use crate::document::Document;
 use crate::error::{Error, Result};
 use crate::host::suspension;
 use crate::shard::Shard;
-use crate::shard::commit::entry::Actor;
+use crate::shard::entry::Actor;
 use crate::shard::index::{self, Index, RecordKeys, record_keys};
 use crate::shard::open_collection::{CompiledSchema, OpenCollection};
 use crate::transaction::locks::lock_of;

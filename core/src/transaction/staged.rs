@@ -14,7 +14,7 @@ use crate::document::Document;
 use crate::host::bugs::bug;
 use crate::ledger::{Slot, StoredLeaf};
 use crate::proof::{COMMITMENT_SHA256, LeafKind};
-use crate::shard::commit::entry::{BatchBuilder, NewRecord, own_seq};
+use crate::shard::entry::{BatchBuilder, NewRecord, own_seq};
 use crate::shard::index::Index;
 use crate::shard::open_collection::OpenCollection;
 use crate::transaction::prepare::{Item, Model, Prepared};

@@ -9,13 +9,13 @@ use blockdb_test_support::wait;
 use super::locks::{Deadline, LockFigures, LockManager, Mode, Scanned, lock_of};
 use super::{Draft, Item, check_batches};
 use crate::collection::CollectionOptions;
-use crate::collection::query::Filter;
 use crate::disk::simulated::SimDisk;
 use crate::doc;
 use crate::document::Document;
 use crate::error::Code;
 use crate::host::Host;
 use crate::host::simulated::SimClock;
+use crate::query::Filter;
 use crate::shard::state::View;
 use crate::{Collection, Db, IndexOptions, InsertMany, OnError, Options};
 

@@ -4,16 +4,16 @@
 use crate::error::{Code, Error, Result};
 use crate::host::offline;
 use crate::limits::{BATCH_RECORDS_MAX, LOCK_WAIT_MS_MAX};
+use crate::lsm::Hit;
 use crate::proof::LeafKind;
 use crate::shard::Shard;
 use crate::shard::commit::committer::{Committed, Work};
-use crate::shard::commit::entry::{Actor, BatchBuilder, NewRecord};
-use crate::shard::commit::requests::Mark;
 use crate::shard::commit::throttle::{pass_at_once, throttle};
+use crate::shard::entry::requests::Mark;
+use crate::shard::entry::{Actor, BatchBuilder, NewRecord};
+use crate::shard::epoch::Permit;
 use crate::shard::open_collection::OpenCollection;
-use crate::shard::replica::epoch::Permit;
 use crate::shard::state::View;
-use crate::table::Hit;
 use crate::transaction::admission::{Admission, Admitted};
 use crate::transaction::batches::OnError;
 use crate::transaction::duplicates::Accepted;
@@ -158,7 +158,7 @@ impl Rule {
                 false => throttle(shard, std::iter::once(&**collection), bytes)?,
             }
         }
-        // The permit must be taken before the state is read (`shard/replica/epoch.rs`).
+        // The permit must be taken before the state is read (`shard/epoch.rs`).
         let permit = shard.permit()?;
         let replaces = expect != Expect::New;
         let admission = Admission { shard, collection, name, replaces, wait_ms };

@@ -10,7 +10,7 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use blockdb::internals::disk::archive::memory::MemoryStores;
+use blockdb::internals::archive::memory::MemoryStores;
 use blockdb::{ArchiveSettings, Code, Db, Options, Value, doc};
 
 const ROUNDS: usize = 9;

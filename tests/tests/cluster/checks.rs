@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use blockdb::internals::cluster::NodeId;
+use blockdb::internals::raft::NodeId;
 use blockdb::{Db, Result, Value, doc};
 
 use super::{HEALED_MS, NODES, Seen, World, is_of_group, text};

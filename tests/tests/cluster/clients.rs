@@ -1,6 +1,6 @@
 //! The clients of the cluster. They write single records and transactions, and repeat requests that got no answer.
 
-use blockdb::internals::cluster::NodeId;
+use blockdb::internals::raft::NodeId;
 use blockdb::{Code, Collection, RequestId, TransactionOptions, doc};
 
 use super::{NODES, World, is_of_group};

@@ -1,9 +1,9 @@
 //! Nodes that lack deleted log entries and copy the ledgers of another node, and requests to copy that are outdated.
 
 use blockdb::doc;
-use blockdb::internals::cluster::data::copying;
-use blockdb::internals::cluster::data::receiving::ReceivingFolder;
-use blockdb::internals::cluster::{MissingEntries, NodeId};
+use blockdb::internals::raft::data::copying;
+use blockdb::internals::raft::data::receiving::ReceivingFolder;
+use blockdb::internals::raft::{MissingEntries, NodeId};
 use openraft::async_runtime::WatchReceiver;
 
 use super::{FOLDER, HEALED_MS, NODES, World, is_of_group, options, text};

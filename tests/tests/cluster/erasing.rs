@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use blockdb::internals::cluster::NodeId;
+use blockdb::internals::raft::NodeId;
 use blockdb::{EraseOptions, doc};
 use blockdb_tests::simulation::search;
 

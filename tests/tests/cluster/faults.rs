@@ -3,9 +3,9 @@
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use blockdb::internals::cluster::NodeId;
-use blockdb::internals::cluster::consensus::Waiting;
 use blockdb::internals::disk::simulated::CrashMode;
+use blockdb::internals::raft::NodeId;
+use blockdb::internals::raft::consensus::Waiting;
 use openraft::type_config::TypeConfigExt;
 
 use super::{NODES, World};

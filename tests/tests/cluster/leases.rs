@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use blockdb::Result;
-use blockdb::internals::cluster::NodeId;
-use blockdb::internals::cluster::consensus::Waiting;
+use blockdb::internals::raft::NodeId;
+use blockdb::internals::raft::consensus::Waiting;
 
 use super::faults::Trouble;
 use super::pauses::ANSWER_WITHIN;

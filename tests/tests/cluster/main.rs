@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use blockdb::internals::cluster::membership::joining::{self, NewNode};
-use blockdb::internals::cluster::{Member, NodeId};
+use blockdb::internals::raft::membership::joining::{self, NewNode};
+use blockdb::internals::raft::{Member, NodeId};
 use blockdb::{Code, Db};
 use blockdb_tests::runtime::SimRuntime;
 use blockdb_tests::simulation::campaign::{Campaign, Name};

@@ -6,15 +6,15 @@ use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use blockdb::internals::cluster::consensus::Node;
-use blockdb::internals::cluster::leading::confirming;
-use blockdb::internals::cluster::leading::leases::Lease;
-use blockdb::internals::cluster::leading::rounds::Rounds;
-use blockdb::internals::cluster::membership::returning::{Known, Probation};
-use blockdb::internals::cluster::{
+use blockdb::internals::host::simulated::Dice;
+use blockdb::internals::raft::consensus::Node;
+use blockdb::internals::raft::leading::confirming;
+use blockdb::internals::raft::leading::leases::Lease;
+use blockdb::internals::raft::leading::rounds::Rounds;
+use blockdb::internals::raft::membership::returning::{Known, Probation};
+use blockdb::internals::raft::{
     Command, Entry, LeaderId, Member, MissingEntries, NodeId, Payload, RaftLog, Vote,
 };
-use blockdb::internals::host::simulated::Dice;
 use blockdb_tests::runtime::SimRuntime;
 use openraft::async_runtime::{OneshotSender, WatchReceiver};
 use openraft::errors::{RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable};

@@ -1,8 +1,8 @@
 //! Nodes whose folder is replaced by an older copy, as after a disk was restored from a snapshot.
 
 use blockdb::doc;
-use blockdb::internals::cluster::NodeId;
-use blockdb::internals::cluster::consensus::Waiting;
+use blockdb::internals::raft::NodeId;
+use blockdb::internals::raft::consensus::Waiting;
 
 use super::{HEALED_MS, NODES, World, is_of_group, text};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use blockdb::internals::cluster::NodeId;
+use blockdb::internals::raft::NodeId;
 use blockdb::{Result, doc};
 use openraft::async_runtime::WatchReceiver;
 

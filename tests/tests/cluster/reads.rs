@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use blockdb::Result;
-use blockdb::internals::cluster::NodeId;
-use blockdb::internals::cluster::consensus::Waiting;
+use blockdb::internals::raft::NodeId;
+use blockdb::internals::raft::consensus::Waiting;
 use openraft::type_config::TypeConfigExt;
 
 use super::{HEALED_MS, NODES, Types, World, is_of_group, text};

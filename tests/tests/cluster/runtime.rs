@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use blockdb::internals::cluster::consensus::Waiting;
+use blockdb::internals::raft::consensus::Waiting;
 use blockdb_tests::runtime::SimRuntime;
 use openraft::AsyncRuntime;
 use openraft::type_config::TypeConfigExt;

@@ -10,10 +10,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use blockdb::internals::host::Host;
 use blockdb::internals::host::simulated::{Dice, SimClock};
 use blockdb::internals::shard::Shard;
-use blockdb::internals::shard::commit::entry::{BatchBuilder, NewRecord, Proposal};
+use blockdb::internals::shard::entry::{BatchBuilder, NewRecord, Proposal};
+use blockdb::internals::shard::member::LogPosition;
+use blockdb::internals::shard::prepared::{PrepareTerms, Share, TxnId, Verdict};
 use blockdb::internals::shard::replica::agreement::Agreement;
-use blockdb::internals::shard::replica::member::LogPosition;
-use blockdb::internals::shard::two_phase::{PrepareTerms, Share, TxnId, Verdict};
 use blockdb::internals::transaction::locks::{LockFigures, Mode, Owner, lock_of};
 use blockdb::proof::{Hash, LeafKind};
 use blockdb::{

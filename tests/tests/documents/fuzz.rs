@@ -3,9 +3,9 @@
 //! filters, and some of it is then damaged. A failure prints its seed. `BLOCKDB_SOAK_SECONDS` continues with further
 //! seeds.
 
-use blockdb::internals::collection::query::{Encoded, Filter, IndexFields, Projection, Sort};
-use blockdb::internals::collection::schema::Schema;
 use blockdb::internals::host::simulated::Dice;
+use blockdb::internals::query::{Encoded, Filter, IndexFields, Projection, Sort};
+use blockdb::internals::schema::Schema;
 use blockdb::{Code, Document, Error};
 use blockdb_tests::simulation::campaign::Campaign;
 use blockdb_tests::simulation::mixed;

@@ -12,7 +12,7 @@ use before::{
     Before, DIR, KEY, KEY_ALONE, STATE, VERIFY, VERIFY_PINNED, options, verified, with_keys,
 };
 use blockdb::internals::ledger::{Slot, StoredLeaf};
-use blockdb::internals::shard::signing::signed::Signed;
+use blockdb::internals::shard::entry::signed::Signed;
 use blockdb::proof::{Checkpoint, Note};
 use blockdb::{Code, Db, VerifyOptions, doc};
 use blockdb_tests::forger::{Block, Forger};

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use blockdb::internals::archive::Place;
+use blockdb::internals::backup::direct::{Attempt, Bucket, Head, Sent};
 use blockdb::internals::database::Database;
-use blockdb::internals::database::backup::direct::{Attempt, Bucket, Head, Sent};
-use blockdb::internals::disk::archive::Place;
 use blockdb::{Code, Error, Keep, Result};
 use bytes::Bytes;
 

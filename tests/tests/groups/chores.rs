@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use blockdb::internals::groups::{Mover, Settler};
-use blockdb::internals::shard::two_phase::TxnId;
+use blockdb::internals::shard::prepared::TxnId;
+use blockdb::internals::sharding::{Mover, Settler};
 use blockdb::{Code, Result};
 
 use crate::replica::Replica;

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use blockdb::internals::database::backup::direct::{Bucket, Sent};
+use blockdb::internals::backup::direct::{Bucket, Sent};
 use blockdb::internals::disk::simulated::SimDisk;
 use blockdb::internals::host::simulated::SimClock;
 use blockdb::internals::host::supervision;

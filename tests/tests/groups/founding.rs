@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
-use blockdb::internals::cluster::membership::founding;
-use blockdb::internals::cluster::{Member, Membership};
 use blockdb::internals::disk::simulated::SimDisk;
 use blockdb::internals::host::simulated::SimClock;
+use blockdb::internals::raft::membership::founding;
+use blockdb::internals::raft::{Member, Membership};
 use blockdb::internals::shard::commit::acts::Act;
-use blockdb::internals::shard::placement::directory::{Group, Listing};
+use blockdb::internals::shard::state::directory::{Group, Listing};
 use blockdb::{CollectionOptions, Result, doc};
 use blockdb_tests::simulation::FOLDER;
 

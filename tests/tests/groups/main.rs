@@ -29,8 +29,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use blockdb::internals::host::simulated::Dice;
-use blockdb::internals::shard::placement::directory::Group;
 use blockdb::internals::shard::placement::moving::{MoveSource, MoveTarget, Order};
+use blockdb::internals::shard::state::directory::Group;
 use blockdb::{Code, RequestId, doc};
 use blockdb_tests::simulation::campaign::{Campaign, Name};
 use blockdb_tests::simulation::mixed;

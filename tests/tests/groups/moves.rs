@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use blockdb::internals::groups::Hub;
-use blockdb::internals::shard::placement::departed::has_no_trace_of;
-use blockdb::internals::shard::placement::directory::Placement;
+use blockdb::internals::shard::background::departed::has_no_trace_of;
+use blockdb::internals::shard::state::directory::Placement;
+use blockdb::internals::sharding::Hub;
 use blockdb::{Code, Result};
 
 use crate::network::broken;

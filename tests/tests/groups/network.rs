@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use blockdb::internals::database::backup::direct::Bucket;
-use blockdb::internals::groups::{Links, Message, NodeFacts};
+use blockdb::internals::backup::direct::Bucket;
+use blockdb::internals::sharding::{Links, Message, NodeFacts};
 use blockdb::{Code, Error, Result};
 use bytes::Bytes;
 

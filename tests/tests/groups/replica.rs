@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};
 
-use blockdb::internals::groups::{Change, Lead, Members, Settler};
 use blockdb::internals::shard::Shard;
-use blockdb::internals::shard::placement::directory::ReplicaId;
+use blockdb::internals::shard::epoch::Permit;
+use blockdb::internals::shard::member::LogPosition;
 use blockdb::internals::shard::replica::agreement::Agreement;
-use blockdb::internals::shard::replica::epoch::Permit;
-use blockdb::internals::shard::replica::member::LogPosition;
+use blockdb::internals::shard::state::directory::ReplicaId;
+use blockdb::internals::sharding::{Change, Lead, Members, Settler};
 use blockdb::{Code, Db, Error, Result};
 use bytes::Bytes;
 

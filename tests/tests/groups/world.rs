@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use blockdb::internals::disk::simulated::{CrashMode, SimDisk};
-use blockdb::internals::groups::Hub;
 use blockdb::internals::host::Host;
 use blockdb::internals::host::simulated::{Dice, SimClock};
+use blockdb::internals::sharding::Hub;
 use blockdb::{Db, Options, Result};
 use blockdb_tests::simulation::{FOLDER, tiny};
 

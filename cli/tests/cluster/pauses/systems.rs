@@ -9,8 +9,8 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use blockdb::internals::cluster::membership::founding;
-use blockdb::internals::cluster::{Member, Membership};
+use blockdb::internals::raft::membership::founding;
+use blockdb::internals::raft::{Member, Membership};
 use blockdb::{Db, Options};
 use blockdb_server::node::cluster::{Question, ask};
 use blockdb_test_support::process::{self, Signal};

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use blockdb::internals::disk::archive::memory::MemoryStores;
-use blockdb::internals::disk::archive::{OWNER_FOLDER, Stores};
+use blockdb::internals::archive::memory::MemoryStores;
+use blockdb::internals::archive::{OWNER_FOLDER, Stores};
 use blockdb::internals::disk::encryption::{EncryptedVfs, WrappedKey};
 use blockdb::internals::disk::fields::Field;
 use blockdb::internals::disk::simulated::SimDisk;

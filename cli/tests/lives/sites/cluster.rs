@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use blockdb::internals::cluster::consensus::{self, Node, Start, Timing, Waiting};
-use blockdb::internals::cluster::membership::returning::Returning;
-use blockdb::internals::cluster::membership::{founding, recovering};
-use blockdb::internals::cluster::{Announced, Member, Membership, NodeId};
-use blockdb::internals::disk::archive::{Archive, NodeReport, Peers};
+use blockdb::internals::archive::{Archive, NodeReport, Peers};
 use blockdb::internals::host::Clock;
+use blockdb::internals::raft::consensus::{self, Node, Start, Timing, Waiting};
+use blockdb::internals::raft::membership::returning::Returning;
+use blockdb::internals::raft::membership::{founding, recovering};
+use blockdb::internals::raft::{Announced, Member, Membership, NodeId};
 use blockdb::{Code, Db};
 use blockdb_tests::simulation::mixed;
 

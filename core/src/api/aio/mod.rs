@@ -49,18 +49,18 @@ use self::twins::wait;
 use crate::access::{AccessRequest, Answer};
 use crate::api;
 use crate::api::calls::{blocking, stop_flag};
+use crate::backup::BackupReport;
 use crate::collection::CollectionOptions;
 use crate::collection::descriptor::Tombstone;
 use crate::database::archive::unused::{ArchiveOptions, ArchiveReport};
-use crate::database::backup::BackupReport;
 use crate::database::encrypt::EncryptionStatus;
-use crate::database::erasure::expire::ExpiryReport;
-use crate::database::erasure::subjects::{SubjectExport, SubjectReport};
 use crate::database::proofs::keyring::{KeyPair, KeySource};
 use crate::database::stats::DatabaseStats;
-use crate::database::verify::{VerifyOptions, VerifyReport};
+use crate::erasure::expire::ExpiryReport;
+use crate::erasure::subjects::{SubjectExport, SubjectReport};
 use crate::error::{Code, Error, Result};
 use crate::transaction::TransactionOptions;
+use crate::verify::{VerifyOptions, VerifyReport};
 use crate::{
     CollectionInfo, CommitInfo, Event, OperationList, OperationResults, Options, RecoveryReport,
     RequestId, SubjectOptions,

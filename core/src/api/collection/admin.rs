@@ -31,7 +31,7 @@ impl Collection {
     #[cfg_attr(doc, doc(hidden))]
     pub fn offer_time_field(&self, field: &str) -> Result<bool> {
         use crate::error::Code::{InvalidArgument, PermissionDenied, PreconditionFailed};
-        crate::collection::query::EventTime::new(field, None, None)?;
+        crate::query::EventTime::new(field, None, None)?;
         match self.configure(&[("time_field".to_owned(), field.into())]) {
             Err(error)
                 if matches!(

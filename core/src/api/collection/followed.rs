@@ -3,11 +3,11 @@
 use super::Collection;
 use crate::api::operation::followed::{CheckCoverage, Claim, GetJournal};
 use crate::api::place::{LogBound, Place};
-use crate::collection::query::Warning;
 use crate::document::Object;
 use crate::error::{Code, Result};
 use crate::host::suspension::blocking;
 use crate::proof::answer::followed::GAPS;
+use crate::query::Warning;
 
 fn time_us(bound: LogBound) -> Option<i64> {
     if let LogBound::Place(Place::Time(time)) = bound { Some(time.micros()) } else { None }

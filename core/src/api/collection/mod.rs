@@ -24,9 +24,9 @@ use crate::api::request::RequestId;
 use crate::api::results::{BulkResult, InsertMany, Scan};
 use crate::api::trust::Trust;
 use crate::api::watch::Watch;
-use crate::collection::query::Aggregate;
 use crate::document::Document;
 use crate::error::{Error, Result};
+use crate::query::Aggregate;
 use crate::shard::read::KeyRange;
 
 /// A handle to a collection. It is cheap to clone and can be used from any thread.

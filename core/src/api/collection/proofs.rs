@@ -3,13 +3,13 @@
 use std::path::Path;
 
 use super::Collection;
-use crate::api::embedded::proofs;
+use crate::api::engine::Progress;
 use crate::api::info::BlockInfo;
 use crate::api::operation::proofs::{Block, Checkpoint, Origin, Seal, path_between, prove};
 use crate::api::witness::{Cosigned, Witness};
 use crate::database::Database;
 use crate::database::proofs::ProveOptions;
-use crate::database::proofs::export_tlog::TlogExport;
+use crate::database::proofs::export_tlog::{self, TlogExport};
 use crate::error::{Code, Error, Result};
 use crate::proof::ConsistencyProof;
 
@@ -91,7 +91,7 @@ impl Collection {
         progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<TlogExport> {
         let export =
-            |database: &Database| proofs::export_tlog(database, &self.name, dir.as_ref(), progress);
+            |database: &Database| export_tlog(database, &self.name, dir.as_ref(), progress);
         if let Some(database) = self.engine.embedded() {
             return export(database);
         }
@@ -114,4 +114,21 @@ impl Collection {
             )),
         }
     }
+}
+
+/// Signs the log of a collection and writes it to `dir` in the tlog-tiles layout.
+fn export_tlog(
+    database: &Database,
+    name: &str,
+    dir: &Path,
+    progress: Progress<'_>,
+) -> Result<TlogExport> {
+    database.backups().check_outside(dir)?;
+    let note = database.prover().checkpoint(name)?;
+    let shard = &database.shard;
+    let signed = &note.signed;
+    let view = shard.snapshot().by_name(name)?.clone();
+    let ledger = &view.collection.ledger;
+    let vfs = &*shard.env.host.vfs;
+    export_tlog::export_tlog(ledger, &note.text, signed.size, &signed.root, vfs, dir, progress)
 }

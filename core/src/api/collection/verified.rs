@@ -60,7 +60,7 @@ impl Collection {
     }
 
     /// Verifies a checkpoint of this collection's log, and compares it with the remembered one.
-    pub(in crate::api) fn observe(&self, note: &str) -> Result<Observed> {
+    pub(crate) fn observe(&self, note: &str) -> Result<Observed> {
         let origin = proof::Checkpoint::parse_text(Note::parse(note)?.text())?.origin;
         self.trust.require_log(&origin, &self.name)?;
         self.compare(&origin, note)

@@ -6,10 +6,10 @@ use crate::api::db::Db;
 use crate::api::info::{CollectionInfo, IndexInfo};
 use crate::api::operation::collections::{CreateCollection, IndexDeclaration};
 use crate::collection::CollectionOptions;
-use crate::collection::schema::Schema;
 use crate::database::model::failed_build;
 use crate::error::{Code, Reason, Result};
 use crate::host::suspension;
+use crate::schema::Schema;
 
 impl Db {
     /// Creates a collection with its settings, its schema and its indexes. It returns when the indexes are ready.

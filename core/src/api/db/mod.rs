@@ -2,9 +2,6 @@
 //! embedded database and for a server.
 
 mod declare;
-pub(super) mod opened;
-#[cfg(feature = "client")]
-pub(super) mod shared_folder;
 pub(super) mod subjects;
 pub(super) mod verify;
 
@@ -13,9 +10,6 @@ use std::sync::Arc;
 
 use crate::access::{AccessRequest, Answer};
 use crate::api::collection::Collection;
-#[cfg(feature = "client")]
-use crate::api::db::shared_folder::SharedFolder;
-use crate::api::embedded::Embedded;
 use crate::api::engine::{CollectionInfos, Engine, Events};
 use crate::api::info::CollectionInfo;
 use crate::api::operation::access::ManageAccess;
@@ -25,15 +19,13 @@ use crate::api::operation::encryption::{Encrypt, Encryption, RotateMasterKey};
 use crate::api::operation::{self, Control, Operation};
 use crate::api::trust::Trust;
 use crate::api::watch::Watch;
+use crate::backup::BackupReport;
 use crate::collection::descriptor::Tombstone;
-use crate::database::backup::BackupReport;
 use crate::database::encrypt::EncryptionStatus;
 use crate::database::folder_lock::is_url;
-use crate::database::memory::is_in_memory;
 use crate::database::stats::DatabaseStats;
 use crate::database::{Database, Options, RecoveryReport};
 use crate::error::{Code, Error, Result};
-use crate::shard::environment::Durability;
 
 /// An open database.
 ///
@@ -54,76 +46,6 @@ pub struct Db {
 }
 
 impl Options {
-    /// Opens the database in the folder `path`. If this process has it open with the same options, both handles share
-    /// it, and it is closed with the last one. A server's URL is refused, because it would be created as a folder.
-    ///
-    /// The path `:memory:` opens a new database in memory, which ends with its last handle. Use it in tests. Without
-    /// other verifier keys, it trusts its own.
-    ///
-    /// ```
-    /// use blockdb::{Db, doc};
-    /// let db = Db::open(":memory:")?;
-    /// db.create_collection("events", Default::default())?.insert(("e-1", doc! {}))?;
-    /// assert_eq!(Db::open(":memory:")?.collections("")?.len(), 0, "each has its own collections");
-    /// # Ok::<(), blockdb::Error>(())
-    /// ```
-    pub fn open(&self, path: impl AsRef<Path>) -> Result<Db> {
-        let path = path.as_ref();
-        if path.as_os_str().is_empty() {
-            let detail =
-                "the path of the database is empty; name a folder, or \".\" for the current one";
-            return Err(Error::invalid(detail));
-        }
-        if path.starts_with("http:") || path.starts_with("https:") {
-            let detail = format!("{} is a server's address; use connect", path.display());
-            return Err(Error::invalid(detail));
-        }
-        #[cfg(feature = "client")]
-        if self.guest_server.is_some() {
-            if is_in_memory(path) {
-                let detail =
-                    "only its own process can use a database in memory; open it without `shared`";
-                return Err(Error::invalid(detail));
-            }
-            return SharedFolder::open(self, path);
-        }
-        let mut trust = self.trust()?;
-        let database = opened::open(self, path)?;
-        let has_keys = self.durability != Durability::None;
-        if is_in_memory(path) && trust.keys().is_empty() && has_keys {
-            // The key of a new database cannot be known before. So verified calls trust it, unless other keys are given.
-            let own = database.keys().verifier_key()?.join("\n");
-            trust = self.clone().verifier_key(&own).trust()?;
-        }
-        Ok(Db { engine: Arc::new(Embedded::new(database)), trust })
-    }
-
-    /// Connects to the process that shares the folder `path`, for a command that reads. `None` if there is none.
-    #[doc(hidden)]
-    #[cfg(feature = "client")]
-    pub fn join(&self, path: &Path) -> Result<Option<Db>> {
-        SharedFolder::join(self, path)
-    }
-
-    /// Returns a handle of the shared folder `path` without waiting: its first call connects to the owner, or takes over.
-    #[doc(hidden)]
-    #[cfg(feature = "client")]
-    pub fn join_later(&self, path: &Path) -> Result<Db> {
-        SharedFolder::join_later(self, path)
-    }
-
-    /// Lets other processes use `db`, which a command or a server has opened in `path` with these options. Does nothing if `db`
-    /// is a client, or if the options are not for a shared folder.
-    #[doc(hidden)]
-    pub fn serve_guests(&self, db: &Db, path: &Path) -> Result<()> {
-        let Some((database, server)) = db.engine.embedded().zip(self.guest_server.as_deref())
-        else {
-            return Ok(());
-        };
-        let dir = std::path::absolute(path).map_err(|error| Error::storage("find", path, error))?;
-        database.serve_guests(&dir, server, self.participant)
-    }
-
     /// Reads the trusted keys and the state file from these options. `BLOCKDB_VERIFIER_KEY` and
     /// `BLOCKDB_STATE` replace a missing option.
     pub(crate) fn trust(&self) -> Result<Arc<Trust>> {
@@ -205,7 +127,7 @@ impl Db {
     /// backup. For a server, `dir` is a folder on the server's machine.
     ///
     /// The backup does not contain the signing keys. Store `global_metadata/keys` separately. The errors are
-    /// those of [`BackupManager::write`](crate::database::backup::BackupManager::write).
+    /// those of [`BackupManager::write`](crate::backup::BackupManager::write).
     pub fn backup(&self, dir: impl AsRef<Path>) -> Result<BackupReport> {
         let dir = dir.as_ref();
         if is_url(dir) {
@@ -215,18 +137,6 @@ impl Db {
             )));
         }
         self.engine.backup(dir)
-    }
-
-    /// Returns a handle with the current state. One that was opened read-only shows the state of that time, so this opens the
-    /// folder again. All others are always current.
-    pub fn refreshed(&self) -> Result<Db> {
-        match self.engine.embedded() {
-            Some(database) if database.shard.env.read_only => {
-                let engine = Arc::new(Embedded::new(database.open_again()?));
-                Ok(Db { engine, trust: self.trust.clone() })
-            }
-            _ => Ok(self.clone()),
-        }
     }
 
     /// Returns statistics of the database.
@@ -327,21 +237,6 @@ impl Db {
         let shard = &self.embedded()?.shard;
         let view = shard.snapshot().by_name(name)?.clone();
         shard.rotate(view.collection.id)
-    }
-
-    /// A handle of an open database, for the server.
-    #[doc(hidden)]
-    pub fn of_database(database: Arc<Database>) -> Result<Db> {
-        let trust = Trust::from_config(&database.shard.env.host.vfs, None, None)?;
-        Ok(Db { engine: Arc::new(Embedded::new(database)), trust: Arc::new(trust) })
-    }
-
-    /// Returns a handle of this embedded database whose records have `actor`, for tests without a server.
-    #[cfg(feature = "simulated")]
-    #[doc(hidden)]
-    pub fn writing_as(&self, actor: Option<&str>) -> Db {
-        let engine = Embedded::by(self.database().clone(), actor.map(Arc::from));
-        Db { engine: Arc::new(engine), trust: self.trust.clone() }
     }
 
     /// Returns a handle whose verified calls use `trust`, for tests whose client has a disk of its own.

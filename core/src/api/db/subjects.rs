@@ -2,7 +2,7 @@
 
 use crate::api::db::Db;
 use crate::api::operation::subjects::{EraseSubject, ExportSubject};
-use crate::database::erasure::subjects::{SubjectExport, SubjectReport};
+use crate::erasure::subjects::{SubjectExport, SubjectReport};
 use crate::error::Result;
 
 /// Options of [`Db::export_subject`] and [`Db::erase_subject_with`].

@@ -5,11 +5,11 @@ use super::Db;
 use crate::api::operation::database::Verify;
 use crate::api::operation::{self, Control};
 use crate::api::witnessed::WitnessWait;
-use crate::database::verify::verdict::ReportSource;
-use crate::database::verify::{VerifyOptions, VerifyReport};
 use crate::error::{Code, Error, Result};
 use crate::host::suspension;
 use crate::proof::{Checkpoint, Note, Standing, VerifierKeys};
+use crate::verify::verdict::ReportSource;
+use crate::verify::{VerifyOptions, VerifyReport};
 
 impl Db {
     /// Re-hashes all data and compares the result with the stored hashes. `progress` is called with the number of leaves verified so
@@ -89,32 +89,8 @@ impl Db {
         Ok(report)
     }
 
-    /// [`Db::verify`] for a client. If the caller brings nothing, the server verifies its own files, and the report is its claim.
-    #[cfg(feature = "client")]
-    pub(in crate::api) fn verify_server(
-        &self,
-        options: &VerifyOptions,
-        progress: &(dyn Fn(u64, u64) + Sync),
-    ) -> Result<VerifyReport> {
-        if options.has_evidence() {
-            // A call that ran again would read everything again.
-            return suspension::blocking(|| {
-                crate::api::checker::Checker::verify(self, options, None, progress)
-            });
-        }
-        let mut report = self.perform_verify(options, progress)?;
-        // The owner of a shared folder is a process of the same user, which has read the caller's own files.
-        let source = if self.engine.shared_folder().is_some() {
-            ReportSource::Folder
-        } else {
-            ReportSource::Server
-        };
-        report.assess(options, source)?;
-        Ok(report)
-    }
-
     /// Lets the process that has the files verify them.
-    pub(in crate::api) fn perform_verify(
+    pub(crate) fn perform_verify(
         &self,
         options: &VerifyOptions,
         progress: &(dyn Fn(u64, u64) + Sync),
@@ -129,7 +105,7 @@ impl Db {
     }
 
     /// Adds whether the witnesses that `keys` require have signed the checkpoints of `logs`.
-    pub(in crate::api) fn assess_witnesses<'a>(
+    pub(crate) fn assess_witnesses<'a>(
         &self,
         keys: &VerifierKeys,
         logs: impl Iterator<Item = (&'a str, Result<Checkpoint>)>,

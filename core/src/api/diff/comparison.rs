@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Change, ChangeKind, FieldChange};
 use crate::api::record::Record;
-use crate::collection::query::{FieldPath, Reached};
 use crate::document::{Object, Timestamp, Value};
 use crate::error::Result;
 use crate::proof::answer::followed::is_migrated;
+use crate::query::{FieldPath, Reached};
 
 /// The revision that has changed a field.
 #[derive(Clone)]

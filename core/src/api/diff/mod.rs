@@ -20,10 +20,10 @@ use crate::api::info::SettingsInfo;
 use crate::api::operation::erased::{ErasureInfo, ListErased};
 use crate::api::place::{LogBound, Place};
 use crate::api::record::Record;
-use crate::collection::query::FieldPath;
 use crate::document::{Object, Timestamp, Value};
 use crate::error::{Code, Error, Result};
 use crate::proof::answer::followed;
+use crate::query::FieldPath;
 
 /// What happened to a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]

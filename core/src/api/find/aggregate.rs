@@ -1,12 +1,12 @@
 //! Aggregation of records that were already read. Transactions use it, because their own writes are among the records.
 
 use crate::api::engine::Records;
-use crate::collection::query::{Aggregation, Groups};
 use crate::document::Document;
 use crate::error::Result;
 use crate::host::parallel::Workers;
 use crate::host::supervision::LargeMemory;
 use crate::limits::AGGREGATE_BYTES_MIN;
+use crate::query::{Aggregation, Groups};
 
 /// Returns the groups of the records that match the filter of `aggregation`. `read` returns the same records for each pass.
 pub fn group(

@@ -96,7 +96,7 @@ macro_rules! query_methods {
         /// Sorts by fields, separated by commas; a leading `-` means descending: `sort("user,-$seq")`. Without a
         /// sort, the order depends on the query plan and may change.
         pub fn sort(self, fields: &str) -> Result<Self> {
-            self.sort_by(&$crate::collection::query::FieldPath::split_list(fields))
+            self.sort_by(&$crate::query::FieldPath::split_list(fields))
         }
 
         /// [`Self::sort`] with a list of fields.

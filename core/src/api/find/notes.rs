@@ -1,8 +1,8 @@
 //! What a query has left out, because it could not compare or sort a value.
 
 use crate::api::find::{Find, FindQuery};
-use crate::collection::query::{Tally, Warning};
 use crate::error::Result;
+use crate::query::{Tally, Warning};
 
 impl Find {
     /// Lets the query count the records whose values it could not compare or sort. `tally` has them at the end of a result, a

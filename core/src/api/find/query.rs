@@ -2,9 +2,9 @@
 
 use crate::api::find::IntoFilter;
 use crate::api::place::LogBound;
-use crate::collection::query::{FieldPath, Filter, Projection, Sort, Tally};
 use crate::document::Object;
 use crate::error::Result;
+use crate::query::{FieldPath, Filter, Projection, Sort, Tally};
 use crate::shard::read::find::Query;
 
 /// A query that can be kept, changed, and run with [`Collection::find_as`](crate::Collection::find_as). The default finds all

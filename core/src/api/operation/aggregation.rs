@@ -5,10 +5,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{Answer, Context, Facts, Offer, Operation, on_collection};
 use crate::access::Permission;
-use crate::api::embedded::aggregate;
-use crate::collection::query::{Aggregate, Warning};
 use crate::document::Document;
+use crate::embedded::aggregate;
 use crate::error::{Code, Result};
+use crate::query::{Aggregate, Warning};
 
 /// The operations of this file.
 pub const OPERATIONS: &[Offer] = &[Offer::generic::<AggregateRecords>()];

@@ -6,11 +6,11 @@ use serde::{Deserialize, Serialize};
 use super::text::Base64;
 use super::{Answer, Context, Control, Facts, Offer, Operation, Scope, on_database};
 use crate::access::Permission;
-use crate::api::released;
 use crate::database::stats::DatabaseStats;
-use crate::database::verify::{VerifyOptions, VerifyReport};
 use crate::error::Result;
 use crate::proof::VerifierKeys;
+use crate::released;
+use crate::verify::{VerifyOptions, VerifyReport};
 
 /// The operations of this file.
 pub const OPERATIONS: &[Offer] = &[

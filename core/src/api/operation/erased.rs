@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{Answer, Context, Facts, Offer, Operation, on_collection};
 use crate::access::Permission;
-use crate::api::embedded::places::{first_after, first_behind};
 use crate::api::place::LogBound;
 use crate::document::Timestamp;
+use crate::embedded::places::{first_after, first_behind};
 use crate::error::Result;
 use crate::host::supervision;
 use crate::limits::PAGE_RECORDS_MAX;

@@ -9,8 +9,8 @@ use super::{Answer, Context, Facts, Offer, Operation, on_collection, on_database
 use crate::access::{Guard, Needs, Permission};
 use crate::collection::descriptor::Hold;
 use crate::database::Database;
-use crate::database::erasure::records::EraseOptions;
 use crate::document::{Document, Timestamp};
+use crate::erasure::records::EraseOptions;
 use crate::error::{Code, Result};
 use crate::transaction::{Caller, ErasedRevisions};
 

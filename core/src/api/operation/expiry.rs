@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Answer, Context, Facts, Offer, Operation, on_database};
 use crate::access::Permission;
-use crate::database::erasure::expire::ExpiryReport;
+use crate::erasure::expire::ExpiryReport;
 use crate::error::Result;
 
 /// The operations of this file.

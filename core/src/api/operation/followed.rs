@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{Answer, Context, Facts, Offer, Operation, on_collection};
 use crate::access::Permission;
-use crate::collection::query::Warning;
 use crate::document::Timestamp;
 use crate::error::Result;
+use crate::query::Warning;
 
 /// The operations of this file.
 pub const OPERATIONS: &[Offer] =

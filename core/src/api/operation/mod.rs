@@ -50,12 +50,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::access::Guard;
-use crate::api::embedded::target::Target;
 use crate::api::engine::{Engine, Progress};
 use crate::database::Database;
 use crate::document::Document;
+use crate::embedded::target::Target;
 use crate::error::{Code, Error, Result};
-use crate::shard::commit::entry::Actor;
+use crate::shard::entry::Actor;
 
 pub use facts::{Facts, On, RouteFacts, Scope, on_collection, on_database, on_transaction};
 pub use offer::{ALL, Generic, Offer, PERFORM, find};

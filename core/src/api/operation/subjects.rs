@@ -5,10 +5,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{Answer, Context, Facts, Operation, on_database};
 use crate::access::{Guard, Pattern, Permission, permitted_patterns};
-use crate::api::released;
 use crate::database::Database;
-use crate::database::erasure::subjects::{Subject, SubjectExport, SubjectQuery, SubjectReport};
+use crate::erasure::subjects::{Subject, SubjectExport, SubjectQuery, SubjectReport};
 use crate::error::{Code, Result};
+use crate::released;
 
 /// Erases everything about one person.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]

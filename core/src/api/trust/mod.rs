@@ -29,7 +29,7 @@ mod file;
 mod history;
 mod kept;
 mod names;
-pub(super) mod omissions;
+pub(crate) mod omissions;
 mod state;
 mod warnings;
 

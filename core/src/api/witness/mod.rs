@@ -10,12 +10,12 @@ use serde::{Serialize, Serializer};
 
 use crate::api::collection::Collection;
 use crate::api::operation::witnesses::AddCosignatures;
-use crate::api::released::names_acceptance;
 use crate::error::{Code, Error, Reason, Result};
 use crate::proof::witness::{cosignature_in, size_in};
 use crate::proof::{
     Acceptance, AddCheckpoint, Checkpoint, KeyKind, LogName, Note, NoteSignature, VerifierKey,
 };
+use crate::released::names_acceptance;
 
 /// Requests for one checkpoint. The second one usually succeeds, because the witness has sent the size that it knows. More
 /// are needed only if others send checkpoints of the same log meanwhile.

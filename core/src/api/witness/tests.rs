@@ -11,7 +11,7 @@ use crate::doc;
 use crate::host::Host;
 use crate::host::sync::Mutex;
 use crate::proof::{CheckOptions, Submission, VerifierKeys, WitnessKey};
-use crate::shard::signing::cosigned;
+use crate::shard::open_collection::cosigned;
 
 /// A witness that knows one database.
 struct Peer {

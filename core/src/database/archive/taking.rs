@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use super::unused::{ArchiveReport, Uses, check_any};
+use crate::archive::{CLAIMS_FILE, OWNER_FOLDER, Place};
 use crate::collection::Status;
 use crate::database::archive::ArchiveManager;
-use crate::disk::archive::{CLAIMS_FILE, OWNER_FOLDER, Place};
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 

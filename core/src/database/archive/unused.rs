@@ -14,16 +14,16 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::taking::has;
+use crate::archive::{Archive, Place};
 use crate::collection::Status;
 use crate::database::archive::ArchiveManager;
-use crate::disk::archive::{Archive, Place};
 use crate::disk::fields::fields;
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::host::supervision;
 use crate::ledger::outdated_names;
 use crate::shard::Shard;
-use crate::shard::replica::level::Level;
+use crate::shard::environment::level::Level;
 use crate::sorting::ColdSort;
 
 /// What to do with the archive of a database.

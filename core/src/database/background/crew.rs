@@ -13,8 +13,8 @@ use crate::host::sync::{Condvar, Mutex};
 use crate::host::threads::not_started;
 use crate::shard::Shard;
 use crate::shard::background::jobs::{Next, Thread};
+use crate::shard::environment::resources::Resources;
 use crate::shard::environment::{Environment, Tuning};
-use crate::shard::resources::Resources;
 
 const THREADS: [Thread; 3] = [Thread::Sealer, Thread::Tables, Thread::Tables];
 

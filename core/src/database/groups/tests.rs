@@ -5,8 +5,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::VerifyOptions;
 use crate::database::Database;
-use crate::database::verify::VerifyOptions;
 use crate::disk::header::HEADER_BYTES;
 use crate::disk::simulated::{CrashMode, SimDisk};
 use crate::host::Host;

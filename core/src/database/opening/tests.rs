@@ -176,7 +176,7 @@ fn a_damaged_last_write_is_cut_off_with_a_warning_that_names_its_place() {
     insert(&db, "damaged");
     let path = dir.path().join("killed");
     copy(&dir.path().join("db"), &path);
-    let log = path.join("log").join(crate::log::segment_name(1));
+    let log = path.join("log").join(crate::wal::segment_name(1));
     let mut bytes = std::fs::read(&log).unwrap();
     let last = bytes.iter().rposition(|byte| *byte != 0).unwrap();
     bytes[last] ^= 0x80;

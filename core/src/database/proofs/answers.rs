@@ -17,8 +17,9 @@ use crate::proof::answer::{
     Bound, Checker, Definition, Form, Head, Kinds, LogFacts, Question, date_line, period,
 };
 use crate::proof::{Checkpoint, LeafKind, Note, NoteSignature, root_at};
+use crate::shard::derived::maps::stating::StatementWriter;
 use crate::shard::environment::Durability;
-use crate::shard::maps::{Stated, StatementWriter};
+use crate::shard::maps::Stated;
 use crate::shard::state::View;
 use crate::shard::two_phase::Reach;
 

@@ -9,8 +9,7 @@ use crate::database::proofs::{Proven, Prover, has_had};
 use crate::error::{Code, Error, Result};
 use crate::proof::timestamp::is_timestamp;
 use crate::proof::{self, Checkpoint, Note, NoteSignature, VerifierKey};
-use crate::shard::signing::SignedNote;
-use crate::shard::signing::signed::Signed;
+use crate::shard::entry::signed::{Signed, SignedNote};
 use crate::shard::state::View;
 
 impl Prover<'_> {

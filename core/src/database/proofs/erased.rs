@@ -7,7 +7,7 @@ use crate::limits::NOTE_BYTES_MAX;
 use crate::proof::answer::{ShownLeaf, erasure_line};
 use crate::proof::multi::multi_path;
 use crate::proof::{Note, Opening};
-use crate::shard::signing::SignedNote;
+use crate::shard::entry::signed::SignedNote;
 use crate::shard::state::View;
 
 /// In base64, such a body leaves room for the other lines of a note.

@@ -39,12 +39,12 @@ pub(crate) use pair::RECORD_PREFIX;
 use revocation::revocations;
 use source::{Secrets, behind_command, given, made, read_pair};
 
-pub(in crate::database) use files::{key_folder, key_paths, read_key};
+pub(crate) use files::{key_folder, key_paths, read_key};
 pub use manager::KeyManager;
 pub(in crate::database) use manager::SharedKeyring;
 pub use pair::KeyPair;
-pub(in crate::database) use pair::record_key;
-pub(in crate::database) use revocation::REVOCATION;
+pub(crate) use pair::record_key;
+pub(crate) use revocation::REVOCATION;
 pub use revocation::verifier_lines;
 pub use source::KeySource;
 

@@ -35,9 +35,8 @@ use crate::proof::{
     Note, Opening, Receipt, TlogProof,
 };
 use crate::shard::Shard;
+use crate::shard::entry::signed::{Signed, SignedNote};
 use crate::shard::environment::Durability;
-use crate::shard::signing::SignedNote;
-use crate::shard::signing::signed::Signed;
 use crate::shard::state::View;
 use crate::shard::two_phase::Reach;
 

@@ -15,9 +15,9 @@ use crate::proof::answer::period::{self, Period};
 use crate::proof::answer::{Form, Head, Question, ShownLeaf};
 use crate::proof::multi::multi_path;
 use crate::proof::{Checkpoint, Erasure, LeafKind, Opening, Positions};
+use crate::shard::derived::maps::stating::StatementWriter;
+use crate::shard::entry::signed::SignedNote;
 use crate::shard::environment::Durability;
-use crate::shard::maps::StatementWriter;
-use crate::shard::signing::SignedNote;
 use crate::shard::state::View;
 use crate::shard::two_phase::Reach;
 

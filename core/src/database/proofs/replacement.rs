@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::collection::Descriptor;
-use crate::database::backup::spread::restored_at;
 use crate::database::proofs::{Proven, Prover, encoded};
+use crate::database::restored::restored_at;
 use crate::database::scope::Scope;
 use crate::document::{Document, Value};
 use crate::error::{Code, Result};
@@ -13,8 +13,8 @@ use crate::ledger::Slot;
 use crate::proof::replacement::{created_line, restored_line};
 use crate::proof::{self, LeafKind, Note, NoteSignature, Opening};
 use crate::shard::Shard;
-use crate::shard::incarnation::Beginning;
-use crate::shard::signing::SignedNote;
+use crate::shard::entry::signed::SignedNote;
+use crate::shard::open_collection::Beginning;
 use crate::shard::state::View;
 
 impl Prover<'_> {
@@ -178,8 +178,8 @@ mod tests {
     use crate::host::Host;
     use crate::host::simulated::SimClock;
     use crate::proof::Positions;
-    use crate::shard::placement::directory::Directory;
-    use crate::shard::replica::renewal::renew_logs;
+    use crate::shard::incarnation::renewal::renew_logs;
+    use crate::shard::state::directory::Directory;
     use crate::{Db, Options};
 
     #[test]

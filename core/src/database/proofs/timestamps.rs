@@ -16,8 +16,8 @@ use crate::proof::timestamp::{EarlierStamp, timestamp_line};
 use crate::proof::{Checkpoint, LeafKind, Note, NoteSignature};
 use crate::shard::Shard;
 use crate::shard::commit::acts::Act;
+use crate::shard::entry::signed::SignedNote;
 use crate::shard::read::KeyRange;
-use crate::shard::signing::SignedNote;
 use crate::shard::state::View;
 
 const PREFIX: &str = "timestamp/";

@@ -15,7 +15,7 @@
 //! | `outdated.rs` | finds the files that are not encrypted with this key, and drops earlier keys |
 //! | `bits.rs` | corrects single wrong bits |
 //!
-//! The log is not encrypted by this layer. It encrypts its frames itself (`log/cipher.rs`): each commit writes some hundred
+//! The log is not encrypted by this layer. It encrypts its frames itself (`wal/cipher.rs`): each commit writes some hundred
 //! bytes, and its search for torn writes needs the heads of the frames.
 
 mod backup_key;
@@ -36,10 +36,9 @@ mod tests;
 mod vfs;
 
 use std::collections::{HashMap, HashSet};
-use std::fmt;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
+use std::{fmt, io};
 
 pub use self::backup_key::{BackupKey, WrappedKey};
 use self::file::{COPY_PAGE, EncryptedFile};

@@ -16,7 +16,7 @@
 //! Invariants:
 //! - A stub names only objects that this process has read back and compared with the tree.
 //! - An object never changes. It is deleted only after a later generation was read back in the same way.
-//! - Only the owner of the archive creates and deletes objects (`disk/archive/owner.rs`).
+//! - Only the owner of the archive creates and deletes objects (`archive/owner.rs`).
 //! - The archived segments of a database are its first ones, and its last segment is never among them.
 //!
 //! `docs/internals/format/archive.md` has the bytes.
@@ -41,7 +41,7 @@ use super::Ledger;
 use super::format::footer::{Trailer, Wanted};
 use super::store::Store;
 use super::view::{Segment, View};
-use crate::disk::archive::{Archive, Place};
+use crate::archive::{Archive, Place};
 use crate::disk::damage::unless_corrupt;
 use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
 use super::ArchivedSegments;
-use crate::disk::archive::Archive;
+use crate::archive::Archive;
 use crate::disk::encryption::{BackupKey, WrappedKey};
 use crate::disk::fields::{Field, fields};
 use crate::disk::{Vfs, VfsFile};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::checking::Depth;
 use super::shelf::Shelf;
 use super::stub::Stub;
-use crate::disk::archive::Archive;
+use crate::archive::Archive;
 use crate::disk::fields::{Field, fields};
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;

@@ -9,7 +9,7 @@ use super::object::Object;
 use super::shelf::{Demand, Listing, Shelf, newest, older, shelf_name};
 use super::stub::Stub;
 use super::{ArchivedSegments, Destination};
-use crate::disk::archive::Place;
+use crate::archive::Place;
 use crate::error::{Code, Error, Result};
 use crate::host::cancel::Cancel;
 use crate::ledger::Ledger;

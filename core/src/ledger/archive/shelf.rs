@@ -14,7 +14,7 @@ use bytes::Bytes;
 use super::object::{Block, Facts, HEADER_BYTES_MAX, Header, Object, PURGED};
 use super::stub::Stub;
 use super::{ArchivedSegments, Destination};
-use crate::disk::archive::{Archive, Place};
+use crate::archive::{Archive, Place};
 use crate::disk::encryption::BackupKey;
 use crate::error::{Code, Error, Result};
 use crate::ledger::format::footer::Trailer;

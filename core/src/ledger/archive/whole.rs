@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::object::Object;
 use super::shelf::Shelf;
-use crate::disk::archive::Place;
+use crate::archive::Place;
 use crate::disk::encryption::BackupKey;
 use crate::error::Result;
 use crate::ledger::{Ledger, StoredLeaf};

@@ -31,8 +31,8 @@ use crate::ledger::read::window::{HOP_BYTES, STREAM_BYTES, Window};
 use crate::ledger::tree::levels::SegmentKind;
 use crate::ledger::view::View;
 use crate::ledger::write::append::Appender;
+use crate::lsm::cache::Kind;
 use crate::proof::Positions;
-use crate::table::cache::Kind;
 
 /// The appender waits while at most this many bytes are copied and synced, unless blocks are appended faster than copied.
 const LEFT_BYTES_MAX: u64 = 1 << 20;

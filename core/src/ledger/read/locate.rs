@@ -19,7 +19,7 @@ use crate::ledger::position::LedgerPosition;
 use crate::ledger::store::Store;
 use crate::ledger::view::{Segment, View};
 use crate::ledger::write::append::Appender;
-use crate::table::cache::Kind;
+use crate::lsm::cache::Kind;
 
 /// The position of a block.
 #[derive(Clone, Copy, Debug)]

@@ -25,8 +25,8 @@ use crate::disk::compression::Compression;
 use crate::disk::pool::FilePool;
 use crate::disk::simulated::SimDisk;
 use crate::error::Result;
+use crate::lsm::cache::BlockCache;
 use crate::proof::{Hash, LeafKind, commitment, hash_leaf, hash_node};
-use crate::table::cache::BlockCache;
 
 const COLLECTION: [u8; 16] = *b"collection-0001!";
 

@@ -21,11 +21,11 @@ use crate::ledger::format::block::BlockHead;
 use crate::ledger::inspect::{Inspection, inspect};
 use crate::ledger::read::window::Window;
 use crate::ledger::store::Store;
+use crate::lsm::cache::Kind;
 use crate::proof::batch::parents;
 use crate::proof::source::fold_peaks;
 use crate::proof::tile::{TILE_HEIGHT, TILE_WIDTH, tile_level_hashes};
 use crate::proof::{Frontier, Hash, HashSource};
-use crate::table::cache::Kind;
 
 /// The number of stored levels for a 64-bit size.
 pub(in crate::ledger) const LEVELS_MAX: u8 = (u64::BITS / HALF_HEIGHT as u32) as u8;

@@ -21,8 +21,8 @@ use crate::ledger::store::Store;
 use crate::ledger::tree::levels::SegmentKind;
 use crate::ledger::tree::tiles::{LEVELS_MAX, hash_offset, hashes_at};
 use crate::ledger::view::{Segment, View};
+use crate::lsm::cache::Kind;
 use crate::proof::Hash;
-use crate::table::cache::Kind;
 
 /// Writes blocks and their tile hashes, and knows which files are not synced yet.
 /// The mutex `Store::appender` guards it.

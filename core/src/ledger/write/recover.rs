@@ -17,8 +17,8 @@ use crate::ledger::store::Store;
 use crate::ledger::tree::rebuild;
 use crate::ledger::tree::tiles::{LEVELS_MAX, named_level};
 use crate::ledger::view::View;
+use crate::lsm::cache::Kind;
 use crate::proof::Frontier;
-use crate::table::cache::Kind;
 
 /// The number in the name of a segment file.
 pub(in crate::ledger) fn segment_number(name: &str) -> Option<u32> {

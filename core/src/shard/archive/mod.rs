@@ -10,16 +10,16 @@ mod timer;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::archive::{Archive, ArchiveSettings};
 use crate::collection::{CollectionId, Status};
-use crate::disk::archive::{Archive, ArchiveSettings};
 use crate::error::{Code, Error, Result};
 use crate::host::cancel::Cancel;
 use crate::host::sync::atomic::{AtomicUsize, Ordering};
 use crate::host::sync::{Mutex, MutexGuard};
 use crate::ledger::{Destination, OldestLocal, Sending};
 use crate::shard::Shard;
+use crate::shard::environment::level::Level;
 use crate::shard::environment::{Environment, Signal};
-use crate::shard::replica::level::Level;
 use crate::shard::state::View;
 use crate::sorting::ColdSort;
 

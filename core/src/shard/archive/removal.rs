@@ -17,7 +17,7 @@ use crate::proof::Positions;
 use crate::shard::Shard;
 use crate::shard::commit::acts::Act;
 use crate::shard::environment::Environment;
-use crate::shard::replica::level::Level;
+use crate::shard::environment::level::Level;
 use crate::shard::state::View;
 
 /// How long a follower waits for a leader that cannot log its result, because earlier versions run.
@@ -132,7 +132,7 @@ impl Archiver {
 }
 
 impl View {
-    /// See [`Archive::awaited_master`](crate::disk::archive::Archive::awaited_master).
+    /// See [`Archive::awaited_master`](crate::archive::Archive::awaited_master).
     fn awaited_master(&self, env: &Environment) -> Result<Option<(String, bool)>> {
         let id = self.collection.id;
         let ledger = &self.collection.ledger;

@@ -13,11 +13,12 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::collection::index::IndexState;
-use crate::collection::query::index_key::OVERFLOW_KEY;
 use crate::collection::{CollectionId, Descriptor, Status};
 use crate::error::{Code, Error, Result, Violation};
 use crate::host::cancel::Cancel;
 use crate::host::sync::atomic::Ordering;
+use crate::lsm::MemTable;
+use crate::query::index_key::OVERFLOW_KEY;
 use crate::shard::Shard;
 use crate::shard::background::flusher::{open_tables, write_index_memtable};
 use crate::shard::background::scope::Scope;
@@ -28,7 +29,6 @@ use crate::shard::environment::{Durability, Environment};
 use crate::shard::index::{Index, check_comparable, record_keys};
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::View;
-use crate::table::MemTable;
 
 /// Number of records between two checks of the cancel flag.
 const CANCEL_RECORDS: u64 = 1024;

@@ -1,7 +1,7 @@
 //! Flushing memtables to tables, and compacting tables.
 //!
 //! A flush writes and syncs the table files, then makes sure that a restart point covers the records they refer to, and
-//! only then adds them to the manifest. The module `table` chooses compactions with a pure function; this module
+//! only then adds them to the manifest. The module `lsm` chooses compactions with a pure function; this module
 //! executes them. The memtables of a collection and of its indexes are frozen together and added to the same manifest,
 //! so a single watermark tells which records are in tables.
 
@@ -11,6 +11,9 @@ use std::sync::Arc;
 use crate::error::{Code, Result};
 use crate::host::cancel::{Cancel, CancelFlag};
 use crate::host::sync::atomic::Ordering;
+use crate::lsm::{
+    self, Job, Manifest, MemTable, Omitted, Table, TableFiles, TableMeta, TableOptions, TableSet,
+};
 use crate::shard::Shard;
 use crate::shard::background::table_workers::TableWorkers;
 use crate::shard::environment::Environment;
@@ -18,9 +21,6 @@ use crate::shard::index::{ARRAY_MARK, Index};
 use crate::shard::open_collection::{FlushUnit, OpenCollection, TableWork};
 use crate::shard::state::View;
 use crate::sorting::ColdSort;
-use crate::table::{
-    self, Job, Manifest, MemTable, Omitted, Table, TableFiles, TableMeta, TableOptions, TableSet,
-};
 
 impl TableWork {
     /// Returns the next free table number. Gaps in the numbering are allowed; a crash or failure may leave some.
@@ -246,9 +246,9 @@ impl TableWorkers {
         // The set with the most tables on level 0 delays writers.
         sets.cold_sort_by_key(|(_, set)| Reverse(set.level(0).len()));
         let options = &env.tuning.compaction;
-        let found = sets.into_iter().find_map(|(index, set)| {
-            Some((index, table::pick(&set.levels(), &work.busy, options)?))
-        });
+        let found = sets
+            .into_iter()
+            .find_map(|(index, set)| Some((index, lsm::pick(&set.levels(), &work.busy, options)?)));
         match &found {
             Some((_, job)) => work.busy.extend(job.inputs.iter().copied()),
             // This must happen under the lock. A flush or compaction that ends later queues the collection again.
@@ -338,7 +338,7 @@ fn write_memtable(
     memtable: &Arc<MemTable>,
     options: &TableOptions,
 ) -> Result<Vec<TableMeta>> {
-    let metas = table::write_tables(
+    let metas = lsm::write_tables(
         files,
         &mut || view.collection.next_table(env),
         0,
@@ -396,7 +396,7 @@ pub(in crate::shard) fn compact(
                 options.table_bytes_max = erasable_bytes_max(options.table_bytes_max, &set);
             }
             let mut take_number = || collection.next_table(env);
-            table::compaction::run(job, &inputs, files, &mut take_number, &options, cancel)?
+            lsm::compaction::run(job, &inputs, files, &mut take_number, &options, cancel)?
         }
     };
     env.efforts.compactions.wrote(added.iter().map(|meta| meta.file_bytes).sum());

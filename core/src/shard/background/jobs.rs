@@ -14,8 +14,8 @@ use super::syncer;
 use crate::error::{Code, Error, Result};
 use crate::host::cancel::{Cancel, CancelFlag};
 use crate::host::sync::atomic::{AtomicBool, Ordering};
+use crate::shard::background::departed::delete_departed;
 use crate::shard::environment::Signal;
-use crate::shard::placement::departed::delete_departed;
 use crate::shard::{Shard, derived};
 
 use self::Thread::{ArchiveWorker, Archiver, Sealer, Syncer, Tables};

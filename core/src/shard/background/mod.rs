@@ -2,9 +2,9 @@
 //! with statistics and rendered texts. `jobs.rs` lists all jobs, and `database/background.rs` has the threads.
 
 pub mod builder;
+pub mod departed;
 pub mod flusher;
 pub mod jobs;
-pub mod paced;
 pub mod rendering;
 pub mod restart;
 pub mod scope;
@@ -12,4 +12,3 @@ pub mod sealer;
 pub mod statistics;
 mod syncer;
 pub(super) mod table_workers;
-pub mod workers;

@@ -12,8 +12,6 @@
 //! changed ledgers takes too long, the log is kept. The next opening finds the other blocks in the ledgers, or replays the
 //! log if a power loss has destroyed them.
 
-mod file;
-
 use std::collections::BTreeSet;
 
 use crate::collection::CollectionId;
@@ -26,11 +24,10 @@ use crate::shard::commit::state::Journal;
 use crate::shard::context::Context;
 use crate::shard::environment::Environment;
 use crate::shard::open_collection::OpenCollection;
-use crate::shard::signing::note_file::sync_note;
+use crate::shard::open_collection::note_file::sync_note;
+use crate::shard::prepared::TwoPhase;
+use crate::shard::restart_point::RestartPoint;
 use crate::shard::state::ShardState;
-use crate::shard::two_phase::TwoPhase;
-
-pub use file::{Copied, PartOf, Partial, RestartPoint};
 
 impl Sealer {
     /// Stores that the database has another group.

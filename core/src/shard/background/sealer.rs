@@ -14,15 +14,15 @@ use crate::host::bugs::bug;
 use crate::host::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::host::sync::{Mutex, MutexGuard};
 use crate::shard::Shard;
-use crate::shard::background::restart::RestartPoint;
 use crate::shard::background::statistics::Statistics;
 use crate::shard::context::Context;
 use crate::shard::derived::KINDS;
 use crate::shard::environment::{Durability, Environment};
+use crate::shard::member::Member;
 use crate::shard::open_collection::{OpenCollection, SealJob};
-use crate::shard::replica::member::Member;
+use crate::shard::prepared::StepTrail;
+use crate::shard::restart_point::RestartPoint;
 use crate::shard::state::{ShardState, View};
-use crate::shard::two_phase::StepTrail;
 
 /// How often a follower checks for records that have been pending for too long.
 const FOLLOWER_LOOK_US: u64 = 1_000_000;
@@ -296,7 +296,7 @@ impl Sealer {
         &self,
         cx: Context<'_>,
         restart: &mut RestartPoint,
-        end: crate::log::Position,
+        end: crate::wal::Position,
     ) -> Result<()> {
         if cx.env.durability == Durability::Sync || end <= restart.log_synced {
             return Ok(());

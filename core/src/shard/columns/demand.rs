@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use crate::collection::query::Target;
+use crate::query::Target;
 use crate::sorting::ColdSort;
 
 /// A field is wanted after so many long scans.

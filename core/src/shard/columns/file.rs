@@ -9,13 +9,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::collection::query::column::{Builder, Column, Numbers};
 use crate::disk::Access;
 use crate::disk::fields::{Field, Short};
 use crate::disk::found::{found, read_found};
 use crate::disk::header::{FileHeader, FileKind, HEADER_BYTES, body_of, header_of, with_body};
 use crate::error::{Error, Result, Storage};
 use crate::proof::Hash;
+use crate::query::column::{Builder, Column, Numbers};
 use crate::shard::open_collection::OpenCollection;
 
 /// No column is longer. A longer file is not read.

@@ -18,16 +18,14 @@
 //! | `file.rs` | names and contents of the files |
 //! | `demand.rs` | which fields are used, and which of them fit into the budget |
 //! | `offer.rs` | which fields get columns after an import |
-//! | `queue.rs` | what all collections share |
+//! | `environment/column_queue.rs` | what all collections share |
 //! | `making.rs` | making the files |
-//! | `check.rs` | comparing them with the ledger |
+//! | `derived/columns/check.rs` | comparing them with the ledger |
 
-mod check;
 mod demand;
 mod file;
 mod making;
 mod offer;
-mod queue;
 #[cfg(test)]
 #[cfg(not(explored))]
 mod tests;
@@ -42,23 +40,22 @@ use imbl::OrdMap;
 use self::demand::Demand;
 use crate::collection::Settings;
 use crate::collection::columns::ColumnChoice;
-use crate::collection::query::Target;
-use crate::collection::query::column::Column;
 use crate::disk::found::{found, list_found, remove_found};
 use crate::error::{Code, Result, Storage};
 use crate::host::bugs::bug;
 use crate::host::parallel::Workers;
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
+use crate::lsm::cache::Kind;
 use crate::proof::Erasures;
+use crate::query::Target;
+use crate::query::column::Column;
+use crate::shard::environment::column_queue::ColumnWork;
 use crate::shard::open_collection::OpenCollection;
 use crate::sorting::ColdSort;
-use crate::table::cache::Kind;
 
-pub(in crate::shard) use check::ColumnCheck;
 pub use file::{ColumnFile, Content, field_id};
 pub use making::replaced_distance;
-pub use queue::ColumnWork;
 
 /// The folder of the files, in that of their collection.
 pub const FOLDER: &str = "columns";

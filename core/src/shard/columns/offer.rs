@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::demand::FIELDS_MAX;
-use crate::collection::query::{FieldPath, Target};
 use crate::document::Value;
 use crate::error::Result;
+use crate::query::{FieldPath, Target};
 use crate::shard::state::View;
 use crate::sorting::ColdSort;
 

@@ -17,9 +17,9 @@ use crate::host::{offline, supervision, suspension};
 use crate::proof::LeafKind;
 use crate::shard::Shard;
 use crate::shard::commit::committer::Work;
-use crate::shard::commit::entry::{Actor, BatchBuilder, NewRecord};
+use crate::shard::entry::{Actor, BatchBuilder, NewRecord};
 use crate::shard::environment::Environment;
-use crate::shard::replica::epoch::Permit;
+use crate::shard::epoch::Permit;
 use crate::shard::state::View;
 
 /// An administrative operation in progress, with the write permit under which it is evaluated.

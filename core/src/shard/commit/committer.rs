@@ -24,20 +24,20 @@ use crate::host::bugs::bug;
 use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::host::sync::{Mutex, MutexGuard};
 use crate::host::{arrivals, supervision};
-use crate::log::LogWriter;
 use crate::shard::Shard;
-use crate::shard::commit::entry::Proposal;
 use crate::shard::commit::logged;
 use crate::shard::commit::stage::Stage;
 use crate::shard::commit::state::{CommitState, Journal};
 use crate::shard::commit::ticket::{Outcome, Queue, Role, Ticket};
+use crate::shard::entry::Proposal;
+use crate::shard::entry::signed::Signed;
 use crate::shard::environment::Durability;
+use crate::shard::epoch::{OwnEpoch, Permit};
+use crate::shard::member::Trail;
 use crate::shard::placement::carried::Carried;
-use crate::shard::replica::epoch::{OwnEpoch, Permit};
-use crate::shard::replica::member::Trail;
-use crate::shard::signing::signed::Signed;
 use crate::shard::state::ShardState;
 use crate::shard::two_phase::Request;
+use crate::wal::LogWriter;
 
 pub use collector::Collector;
 

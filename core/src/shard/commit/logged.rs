@@ -3,7 +3,7 @@
 
 use std::cell::Cell;
 
-use crate::shard::replica::epoch::Permit;
+use crate::shard::epoch::Permit;
 
 thread_local! {
     /// The permit of the last write that the current thread has committed.

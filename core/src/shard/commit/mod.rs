@@ -2,11 +2,10 @@
 //! entries are applied. Only applying changes the state of a shard.
 
 pub mod acts;
-pub mod apply;
+pub(crate) mod checkpoints;
 pub mod committer;
-pub mod entry;
+pub mod deduplication;
 pub mod logged;
-pub mod requests;
 pub(super) mod stage;
 pub mod state;
 pub mod throttle;

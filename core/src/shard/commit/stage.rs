@@ -8,19 +8,19 @@ use bytes::Bytes;
 use crate::collection::CollectionId;
 use crate::error::{Code, Error, Result};
 use crate::host::sync::atomic::Ordering;
-use crate::log::{FrameKind, FrameMeta, Position};
 use crate::shard::Shard;
+use crate::shard::commit::checkpoints::stage_signed;
 use crate::shard::commit::committer::{Committed, Work, no_log};
-use crate::shard::commit::entry::{
-    Batch, Entry, Proposal, Seal, apply_version, encode_seals, is_erasing,
-};
-use crate::shard::commit::requests::{Mark, Requests};
 use crate::shard::commit::state::{CommitState, Journal};
+use crate::shard::entry::requests::{Mark, Requests};
+use crate::shard::entry::signed::Signed;
+use crate::shard::entry::{Batch, Entry, Proposal, Seal, apply_version, encode_seals, is_erasing};
 use crate::shard::open_collection::{OpenCollection, Progress};
+use crate::shard::prepared::{Step, TwoPhase};
 use crate::shard::replica::agreed::AgreedEntry;
-use crate::shard::signing::signed::{Signed, stage_signed};
 use crate::shard::state::View;
-use crate::shard::two_phase::{LockHolder, Step, TwoPhase};
+use crate::shard::two_phase::LockHolder;
+use crate::wal::{FrameKind, FrameMeta, Position};
 
 /// Maximum number of blocks that one entry ends. The entry stores this number in 16 bits.
 const SEALS_OF_ENTRY_MAX: usize = 10_000;

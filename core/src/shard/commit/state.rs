@@ -7,11 +7,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::error::Result;
-use crate::log::LogWriter;
+use crate::shard::epoch::Epoch;
+use crate::shard::member::{LogPosition, Member, Trail};
 use crate::shard::replica::agreement::{Flight, ReplicaGroup};
-use crate::shard::replica::epoch::Epoch;
-use crate::shard::replica::member::{LogPosition, Member, Trail};
 use crate::shard::state::ShardState;
+use crate::wal::LogWriter;
 
 /// Destination of a shard's entries before they are applied.
 #[derive(Default)]

@@ -11,10 +11,10 @@ use crate::collection::index::IndexState;
 use crate::error::{Code, Error, Result};
 use crate::host::sync::atomic::Ordering;
 use crate::host::{Background, supervision};
+use crate::lsm::Pressure;
 use crate::shard::Shard;
 use crate::shard::environment::Environment;
 use crate::shard::open_collection::OpenCollection;
-use crate::table::Pressure;
 
 /// Delays a write of `bytes` to `collections` until background work has caught up enough. Fails if one of them has a damaged
 /// ledger to which nothing can be added.

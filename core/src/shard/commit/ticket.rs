@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::error::Result;
 use crate::host::sync::{Condvar, Mutex};
 use crate::shard::commit::committer::{Committed, Work};
-use crate::shard::replica::epoch::Permit;
+use crate::shard::epoch::Permit;
 
 /// A group of this size does not wait for more callers. Writing and syncing it takes much longer than the sync that the
 /// others would share.

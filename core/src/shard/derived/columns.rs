@@ -1,5 +1,7 @@
 //! Columns as derived files. `shard/columns` does the work.
 
+mod check;
+
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -10,9 +12,10 @@ use crate::error::Result;
 use crate::host::cancel::{Cancel, CancelFlag};
 use crate::proof::Positions;
 use crate::shard::Shard;
-use crate::shard::background::paced::PacedQueue;
-use crate::shard::columns::{ColumnCheck, FOLDER};
+use crate::shard::columns::FOLDER;
+use crate::shard::derived::columns::check::ColumnCheck;
 use crate::shard::environment::Environment;
+use crate::shard::environment::paced::PacedQueue;
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::View;
 

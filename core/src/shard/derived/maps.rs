@@ -1,4 +1,7 @@
-//! The runs of maps as derived files. `shard/maps` does the work.
+//! The runs of maps as derived files. `shard/maps` keeps track of them.
+
+pub(crate) mod schedule;
+pub(crate) mod stating;
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -10,9 +13,9 @@ use crate::error::Result;
 use crate::host::cancel::Cancel;
 use crate::proof::Positions;
 use crate::shard::Shard;
-use crate::shard::background::paced::PacedQueue;
+use crate::shard::derived::maps::schedule::RunBuilder;
 use crate::shard::environment::Environment;
-use crate::shard::maps::RunBuilder;
+use crate::shard::environment::paced::PacedQueue;
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::View;
 

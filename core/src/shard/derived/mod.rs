@@ -12,7 +12,7 @@
 //! folder, which health checks report.
 
 mod columns;
-mod maps;
+pub(crate) mod maps;
 mod tables;
 #[cfg(all(test, not(explored)))]
 mod tests;
@@ -29,9 +29,9 @@ use crate::host::parallel::Workers;
 use crate::ledger::StoredLeaf;
 use crate::proof::Positions;
 use crate::shard::Shard;
-use crate::shard::background::paced::PacedQueue;
 use crate::shard::background::scope::Scope;
 use crate::shard::environment::Environment;
+use crate::shard::environment::paced::PacedQueue;
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::View;
 
@@ -104,7 +104,7 @@ pub(crate) trait DerivedFiles {
         cancel: &dyn Cancel,
     ) -> Result<bool>;
 
-    /// Begins to compare the files with the ledger. `None` if `database/verify` has its own check, which adds figures to the report.
+    /// Begins to compare the files with the ledger. `None` if `verify` has its own check, which adds figures to the report.
     fn check<'v>(&self, view: &'v View) -> Result<Option<Box<dyn Check + 'v>>>;
 }
 
@@ -242,4 +242,16 @@ pub(in crate::shard) fn clear(shard: &Shard, collection: &OpenCollection) -> Res
     KINDS.iter().rev().try_for_each(|kind| {
         contained(&shard.env, *kind, collection, kind.clear(shard, collection))
     })
+}
+
+impl Environment {
+    /// Notes that a state of the shard was published, for work on optional files that waits for a new descriptor.
+    pub(in crate::shard) fn note_published(&self) {
+        queues(self).for_each(PacedQueue::note_published);
+    }
+
+    /// Ends the rests of the work on optional files that are over. Returns when to call this again, in monotonic microseconds.
+    pub fn end_rests(&self) -> Option<u64> {
+        queues(self).filter_map(PacedQueue::end_rest).min()
+    }
 }

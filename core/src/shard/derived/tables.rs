@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use super::{Check, DerivedFiles};
 use crate::error::{Code, Result};
 use crate::host::cancel::Cancel;
+use crate::lsm::manifest::MANIFEST_NAME;
 use crate::proof::Positions;
 use crate::shard::Shard;
 use crate::shard::erasure::purge::purge_tables;
@@ -13,7 +14,6 @@ use crate::shard::erasure::tables::clean_tables;
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::repair::heal::rebuild_in_use;
 use crate::shard::state::View;
-use crate::table::manifest::MANIFEST_NAME;
 
 pub(in crate::shard) struct Tables;
 

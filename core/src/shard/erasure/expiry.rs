@@ -17,7 +17,7 @@ use crate::proof::{Erasure, LeafKind, Positions};
 use crate::shard::Shard;
 use crate::shard::commit::acts::{Act, add_own_leaf};
 use crate::shard::commit::committer::Work;
-use crate::shard::commit::entry::BatchBuilder;
+use crate::shard::entry::BatchBuilder;
 use crate::shard::erasure::postponed;
 use crate::shard::erasure::retention::{Retention, days_us};
 use crate::shard::state::View;

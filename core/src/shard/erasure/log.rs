@@ -17,17 +17,12 @@
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
-
-use crate::collection::{CollectionId, Descriptor};
-use crate::document::Document;
 use crate::error::Result;
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::limits::ERASURE_WAIT_S_DEFAULT;
-use crate::log::{self, LogWriter};
 use crate::shard::Shard;
-use crate::shard::commit::entry;
+use crate::wal::{self, LogWriter};
 
 /// Interval at which a replica checks whether the others still lack entries with erased documents.
 const LOOK_AGAIN_US: u64 = 250_000;
@@ -68,28 +63,6 @@ impl Default for LogCleaner {
             copied_us: AtomicU64::new(0),
         }
     }
-}
-
-/// Whether a log entry orders that documents are erased. Earlier entries may contain these documents.
-pub(crate) fn orders_erasure(payload: &Bytes, system: CollectionId) -> Result<bool> {
-    if entry::is_erasing(payload) {
-        return Ok(true);
-    }
-    // Other entries are not decoded, because the log has many of them.
-    if entry::first_collection(payload) != Some(system) {
-        return Ok(false);
-    }
-    let batch = entry::decode_batch(payload.clone(), None)?;
-    let records = batch.parts.iter().filter(|part| part.collection == system);
-    for slot in records.flat_map(|part| &part.slots) {
-        if slot.key(payload).is_some_and(Descriptor::is_key) {
-            let body = Document::from_canonical(slot.body_bytes(payload))?;
-            if Descriptor::from_document(&body)?.status.is_emptied() {
-                return Ok(true);
-            }
-        }
-    }
-    Ok(false)
 }
 
 impl LogCleaner {
@@ -148,7 +121,7 @@ impl LogCleaner {
             agreed.push_back(AgreedRemoval { last: agreement.begin_erasure()?, begun_us });
             drop(agreed);
             // The database may have had its own log before it joined the group.
-            log::remove(&*shard.env.host.vfs, &shard.env.dir.join("log"))?;
+            wal::remove(&*shard.env.host.vfs, &shard.env.dir.join("log"))?;
             self.handled.store(noted, Ordering::Release);
             shard.env.work.notify();
             return Ok(false);

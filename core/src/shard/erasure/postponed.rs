@@ -19,7 +19,7 @@ use crate::proof::{Erasure, LeafKind, Positions};
 use crate::shard::Shard;
 use crate::shard::commit::acts::{Act, add_own_leaf};
 use crate::shard::commit::committer::Work;
-use crate::shard::commit::entry::{Actor, BatchBuilder};
+use crate::shard::entry::{Actor, BatchBuilder};
 use crate::shard::erasure::retention::{Retention, days_us};
 use crate::shard::state::View;
 use crate::shard::trace::Destroyed;

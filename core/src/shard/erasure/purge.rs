@@ -15,15 +15,15 @@ use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::ledger::Slot;
 use crate::limits::CLOCK_APART_MS_MAX;
+use crate::lsm::{Manifest, MemTable, Table, TableFiles, TableSet};
 use crate::proof::LeafKind;
 use crate::shard::background::scope::Scope;
 use crate::shard::commit::acts::Act;
 use crate::shard::environment::Environment;
+use crate::shard::environment::level::Level;
 use crate::shard::open_collection::OpenCollection;
-use crate::shard::replica::level::Level;
 use crate::shard::trace::Destroyed;
 use crate::shard::{Shard, derived};
-use crate::table::{Manifest, MemTable, Table, TableFiles, TableSet};
 
 /// How long the record bodies of a dropped collection are kept.
 pub const RETENTION: Duration = Duration::from_secs(16 * 24 * 3600);

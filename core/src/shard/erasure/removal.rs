@@ -15,10 +15,10 @@
 //! The files are rewritten a few seconds after an erasure, because others may follow: a ledger segment is written again for
 //! one document as for a thousand. Opening and closing do not wait for this time (`unremoved.rs`).
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
+use crate::archive::is_object;
 use crate::collection::CollectionId;
-use crate::disk::archive::is_object;
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;
 use crate::host::cancel::{Cancel, CancelFlag};
@@ -34,9 +34,6 @@ use crate::shard::{Shard, derived};
 const GATHER_US: u64 = 5_000_000;
 /// Delay before the next attempt if other work on the same collection has to end first.
 const LOOK_AGAIN_US: u64 = 200_000;
-
-/// Erasures of one collection whose documents may still be in files: the leaves that order them, and the records.
-pub type Waiting = VecDeque<(u64, Positions)>;
 
 /// Collections with erased documents in their files.
 #[derive(Default)]

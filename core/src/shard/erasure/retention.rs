@@ -8,16 +8,16 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use crate::collection::descriptor::Hold;
-use crate::collection::query::Filter;
 use crate::disk::damage::unless_corrupt;
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;
 use crate::ledger::{Slot, StoredLeaf};
 use crate::proof::LeafKind;
+use crate::query::Filter;
 use crate::shard::Shard;
+use crate::shard::environment::level::Level;
 use crate::shard::read::find::encoded;
-use crate::shard::replica::level::Level;
 use crate::shard::state::View;
 
 const DAY_US: i64 = 86_400_000_000;

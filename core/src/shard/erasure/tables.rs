@@ -8,13 +8,13 @@ use crate::error::{Code, Result};
 use crate::host::bugs::bug;
 use crate::host::cancel::Cancel;
 use crate::ledger::{Slot, StoredLeaf};
+use crate::lsm::{Job, Table};
 use crate::proof::Positions;
 use crate::shard::Shard;
 use crate::shard::background::flusher::compact;
 use crate::shard::index::{ARRAY_MARK, Index, record_keys};
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::View;
-use crate::table::{Job, Table};
 
 /// The index of a table, its level, and its number. Tables without an index map personal keys.
 type FoundTable = (Option<Arc<Index>>, u8, u32);

@@ -1,19 +1,16 @@
-//! Gathers the facts that answers carry next to their statement, and commits their leaf.
+//! Gathers the facts that answers carry next to their statement.
 
-use super::StatementWriter;
 use crate::document::{Document, Timestamp, Value};
 use crate::error::{Code, Result};
 use crate::proof::Erasure;
 use crate::proof::answer::LogFacts;
 use crate::proof::answer::followed::Coverage;
 use crate::shard::Shard;
-use crate::shard::replica::epoch::Permit;
-use crate::shard::replica::level::Level;
 use crate::shard::state::View;
 
 /// The facts of one collection, as far as its descriptors and erasures were read.
 #[derive(Debug, Default)]
-pub(super) struct Gathered {
+pub(in crate::shard) struct Gathered {
     revisions: u64,
     /// Each field that has marked ended records.
     ended: Vec<String>,
@@ -83,46 +80,6 @@ impl Gathered {
                 self.expired = Some((records + erasure.records, until.max(time)));
             }
             self.erasures += 1;
-        }
-        Ok(())
-    }
-}
-
-impl StatementWriter<'_> {
-    /// Commits a leaf with `facts`, and returns its position. It needs the level of statements, whose programs skip it.
-    pub(super) fn commit_facts(
-        &self,
-        view: &View,
-        permit: Permit,
-        facts: &LogFacts,
-    ) -> Result<u64> {
-        let _gate = view.collection.gate.read();
-        self.shard.snapshot().view_of(&view.collection, &view.descriptor.name)?;
-        view.collection.check_end()?;
-        self.commit_leaf(permit, &facts.to_document()?).map(|(seq, _)| seq)
-    }
-
-    /// Adds a leaf that states what the history of a followed table covers.
-    pub fn state_coverage(&self, coverage: Coverage) -> Result<()> {
-        self.shard.env.levels.check_all_read(Level::Archives, "the proof of a period")?;
-        let _turn = self.asked.collection.maps.stating.lock();
-        self.commit_facts(self.asked, self.shard.permit()?, &LogFacts::covering(Some(coverage)))
-            .map(drop)
-    }
-
-    /// Adds a leaf without facts, unless the log has one from `since_us` on. It proves that no record was written meanwhile. The
-    /// system collection has only records.
-    pub fn mark_time(&self, since_us: i64) -> Result<()> {
-        let shard = self.shard;
-        let view = self.asked;
-        let _turn = view.collection.maps.stating.lock();
-        let permit = shard.permit()?;
-        let state = shard.snapshot();
-        let view = state.view_of(&view.collection, &view.descriptor.name)?;
-        let may_write =
-            view.collection.id != state.system && shard.env.levels.all_read(Level::Archives);
-        if may_write && view.seq_at(since_us)? == view.end_seq {
-            self.commit_facts(view, permit, &LogFacts::default())?;
         }
         Ok(())
     }

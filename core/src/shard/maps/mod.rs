@@ -7,10 +7,10 @@
 //!
 //! Writers hash nothing. Every replica builds full runs, and only the leader makes tails and statements. An erasure ends the use
 //! of all earlier statements, because their runs have its entries.
+//!
+//! `schedule.rs` and `stating.rs` are in `derived/maps/`.
 
 mod facts;
-mod schedule;
-mod stating;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -29,10 +29,6 @@ use crate::shard::environment::Environment;
 use crate::shard::open_collection::OpenCollection;
 use crate::sorting::ColdSort;
 
-pub use schedule::MapProgress;
-pub(in crate::shard) use schedule::RunBuilder;
-pub(crate) use stating::StatementWriter;
-
 /// The ending of the empty file that names a statement whose runs are kept.
 const MARKER: &str = ".statement";
 /// A statement is kept for so long after its last use, for cursors and for witnesses.
@@ -45,13 +41,13 @@ const FACTS_DISTANCE_MAX: u64 = 256;
 pub struct Maps {
     /// Held while a statement is made. It has the time until which earlier ones count for the rate, in monotonic microseconds,
     /// and the facts for the next one.
-    stating: Mutex<(u64, facts::Gathered)>,
+    pub(super) stating: Mutex<(u64, facts::Gathered)>,
     /// Held while full runs are built.
-    building: Mutex<()>,
+    pub(super) building: Mutex<()>,
     /// Held while tails are built.
-    tails: Mutex<()>,
+    pub(super) tails: Mutex<()>,
     /// `None` until the folder was read.
-    held: Mutex<Option<Held>>,
+    pub(super) held: Mutex<Option<Held>>,
     /// The files.
     pub folder: Folder,
     /// Whether the database is read-only. Outdated and damaged files are then ignored, and not
@@ -61,15 +57,15 @@ pub struct Maps {
 
 /// The runs and the statements of a collection, guarded by `Maps::held`.
 #[derive(Debug, Default)]
-struct Held {
+pub(super) struct Held {
     /// The runs that the schedule wants. Those of one map do not overlap.
     full: Vec<Arc<Run>>,
     /// The oldest first.
-    statements: Vec<Arc<Stated>>,
+    pub(super) statements: Vec<Arc<Stated>>,
     /// All files. One that has no other reference is deleted.
-    files: Vec<Arc<Run>>,
+    pub(super) files: Vec<Arc<Run>>,
     /// Why the last step in the background has failed.
-    problem: Option<String>,
+    pub(super) problem: Option<String>,
 }
 
 /// A statement whose runs exist.
@@ -86,7 +82,7 @@ pub struct Stated {
     /// The runs of each of its maps.
     pub runs: Vec<Vec<Arc<Run>>>,
     /// When it was last used, in monotonic microseconds. 0 if this was before the opening.
-    used_us: AtomicU64,
+    pub(super) used_us: AtomicU64,
 }
 
 impl Stated {
@@ -95,7 +91,7 @@ impl Stated {
         self.used_us.store(env.host.clock.monotonic_us().max(1), Ordering::Relaxed);
     }
 
-    fn knows(&self, erasures: &Erasures) -> bool {
+    pub(super) fn knows(&self, erasures: &Erasures) -> bool {
         erasures.leaves.last().is_none_or(|leaf| leaf.seq < self.statement.end)
     }
 }
@@ -108,7 +104,7 @@ impl Maps {
         Maps { stating, building, tails, held, folder, is_read_only: env.read_only }
     }
 
-    fn marker(&self, seq: u64) -> std::path::PathBuf {
+    pub(super) fn marker(&self, seq: u64) -> std::path::PathBuf {
         self.folder.dir().join(format!("{seq}{MARKER}"))
     }
 
@@ -121,7 +117,7 @@ impl Maps {
 
 impl Held {
     /// Adds a full run in the place of those that it overlaps.
-    fn add_full(&mut self, run: Arc<Run>) {
+    pub(super) fn add_full(&mut self, run: Arc<Run>) {
         let seqs = run.seqs();
         let definition = &run.footer.definition;
         let overlaps = |other: &Run| other.seqs().start < seqs.end && seqs.start < other.seqs().end;
@@ -129,21 +125,21 @@ impl Held {
         self.full.insert(self.full.partition_point(|other| other.seqs().start < seqs.start), run);
     }
 
-    fn add_file(&mut self, run: &Arc<Run>) {
+    pub(super) fn add_file(&mut self, run: &Arc<Run>) {
         if self.files.iter().all(|known| !Arc::ptr_eq(known, run)) {
             self.files.push(run.clone());
         }
     }
 
     /// The full runs of a map, in order.
-    fn full_of(&self, definition: &Definition) -> Vec<Arc<Run>> {
+    pub(super) fn full_of(&self, definition: &Definition) -> Vec<Arc<Run>> {
         self.full.iter().filter(|run| run.footer.definition == *definition).cloned().collect()
     }
 }
 
 impl OpenCollection {
     /// Passes the runs and statements to `act`. The first call reads their folder.
-    fn with_maps<T>(&self, act: impl FnOnce(&mut Held) -> Result<T>) -> Result<T> {
+    pub(super) fn with_maps<T>(&self, act: impl FnOnce(&mut Held) -> Result<T>) -> Result<T> {
         let mut held = self.maps.held.lock();
         act(match &mut *held {
             Some(held) => held,
@@ -227,7 +223,7 @@ impl OpenCollection {
 
     /// Deletes the files that neither the maps `wanted` nor a kept statement need. The newest statement is kept, and so are the newest
     /// one that witnesses have cosigned, and those that were used a moment ago.
-    fn sweep_maps(&self, env: &Environment, wanted: &[Definition]) -> Result<()> {
+    pub(super) fn sweep_maps(&self, env: &Environment, wanted: &[Definition]) -> Result<()> {
         // The next cosignature replaces a damaged file.
         let cosigned = unless_corrupt(self.cosigned.note(env, &self.dir))?.flatten();
         let cosigned_size = cosigned.map_or(0, |note| note.signed.size);

@@ -15,11 +15,11 @@ use crate::ledger::{Slot, StoredLeaf};
 use crate::proof::{Leaf, LeafKind, decode_leaf, split_keyed};
 use crate::shard::Shard;
 use crate::shard::commit::committer::{Committed, Work};
-use crate::shard::commit::entry::{BatchBuilder, NewRecord, Proposal, TAG_ANSWERS};
-use crate::shard::commit::requests::Requests;
 use crate::shard::commit::stage::{Stage, Staged};
 use crate::shard::commit::state::CommitState;
-use crate::shard::replica::epoch::Permit;
+use crate::shard::entry::requests::Requests;
+use crate::shard::entry::{BatchBuilder, NewRecord, Proposal, TAG_ANSWERS};
+use crate::shard::epoch::Permit;
 
 /// A leaf on its way to another group or to a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,7 +1,6 @@
-//! Which group has each collection, and the log entries that move a collection to another group. `groups/` decides and
+//! Which group has each collection, and the log entries that move a collection to another group. `sharding/` decides and
 //! orders the moves.
 
 pub mod carried;
-pub mod departed;
-pub mod directory;
 pub mod moving;
+pub mod registration;

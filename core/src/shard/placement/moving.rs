@@ -1,4 +1,4 @@
-//! The steps that a group takes when a collection moves between groups. `groups/placement/mover.rs` orders them.
+//! The steps that a group takes when a collection moves between groups. `sharding/placement/mover.rs` orders them.
 //!
 //! ```text
 //!   source:  live ─────────────────────────── stop ──▶ leaving ─────────── forget ──▶ moved
@@ -24,11 +24,11 @@ use crate::proof;
 use crate::shard::Shard;
 use crate::shard::commit::acts::Act;
 use crate::shard::commit::committer::Work;
-use crate::shard::commit::entry::BatchBuilder;
-use crate::shard::commit::requests::Requests;
 use crate::shard::commit::throttle::throttle;
+use crate::shard::entry::BatchBuilder;
+use crate::shard::entry::requests::Requests;
+use crate::shard::entry::signed::Signed;
 use crate::shard::placement::carried::{Carried, CarriedLeaf, advance_to, check_time};
-use crate::shard::signing::signed::Signed;
 use crate::shard::state::{ShardState, View};
 
 /// Leaves are read in portions of about this size.
@@ -42,7 +42,7 @@ const PREPARED_WITHIN_US: u64 = 500_000;
 pub struct Order {
     /// The collection.
     pub id: CollectionId,
-    /// See [`Placement::stamp`](super::directory::Placement::stamp).
+    /// See [`Placement::stamp`](crate::shard::state::directory::Placement::stamp).
     pub stamp: u64,
 }
 

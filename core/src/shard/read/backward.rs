@@ -1,9 +1,9 @@
 //! Reading leaves from the newest to the oldest, and finding the first leaf at or after a commit time. Commit times
 //! never decrease with sequence numbers, so a binary search finds it.
 
-use crate::collection::query::plan::LedgerRange;
 use crate::error::Result;
 use crate::ledger::{LedgerReader, StoredLeaf};
+use crate::query::plan::LedgerRange;
 use crate::shard::state::View;
 
 /// Number of leaves that are read together.

@@ -12,9 +12,9 @@ use std::ops::Bound;
 
 use crate::error::Result;
 use crate::ledger::StoredLeaf;
+use crate::lsm::{Entry, Hit};
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::View;
-use crate::table::{Entry, Hit};
 
 impl OpenCollection {
     /// Returns the rank of a record in the tables of the collection.

@@ -18,10 +18,10 @@ use crate::host::supervision;
 use crate::ledger::{
     BorrowedBody, BorrowedLeaf, CachedRecord, LedgerIter, LedgerReader, StoredLeaf,
 };
+use crate::lsm::{NewestOnly, TableSet};
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::pending::{self, PendingPart};
 use crate::shard::state::View;
-use crate::table::{NewestOnly, TableSet};
 
 /// Number of keys resolved together. Large enough to benefit from sorting by position, small enough to waste little if
 /// a limit ends the scan.

@@ -17,6 +17,7 @@ use crate::error::{Code, Error, Result};
 use crate::host::cancel::Cancel;
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::Ordering;
+use crate::lsm::{Manifest, TableFiles, TableMeta, TableSet};
 use crate::shard::Shard;
 use crate::shard::background::rendering::METADATA_NAME;
 use crate::shard::background::scope::{Scope, Turns};
@@ -24,10 +25,9 @@ use crate::shard::derived::{DerivedFiles, KINDS, Tables, Tiles, contained};
 use crate::shard::environment::Environment;
 use crate::shard::index::Index;
 use crate::shard::open_collection::OpenCollection;
+use crate::shard::open_collection::note_file::note_path;
 use crate::shard::repair::rebuild::{Content, Written};
-use crate::shard::signing::note_path;
 use crate::shard::state::View;
-use crate::table::{Manifest, TableFiles, TableMeta, TableSet};
 
 /// The collections with damaged files.
 #[derive(Default)]

@@ -11,22 +11,23 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::collection::{Descriptor, IndexState, Status};
+use crate::collection::{Descriptor, IndexState};
 use crate::disk::damage::unless_corrupt;
 use crate::error::{Code, Error, Result};
 use crate::host::cancel::{Cancel, CancelFlag};
 use crate::ledger::{Slot, StoredLeaf};
+use crate::lsm::{Manifest, MemTable, Sorter, Table, TableFiles, TableMeta, TableOptions};
 use crate::proof::{Erasures, LeafKind};
 use crate::shard::Shard;
 use crate::shard::derived::{DerivedFiles, KINDS, Tables};
 use crate::shard::environment::Environment;
+use crate::shard::environment::repair_scope::RepairScope;
 use crate::shard::index::{Index, enter_recovered};
 use crate::shard::load::{REBUILT_AT_ONCE, move_to};
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::opening::Opening;
 pub use crate::shard::repair::unreadable::Lost;
 use crate::shard::repair::unreadable::Unreadable;
-use crate::table::{Manifest, MemTable, Sorter, Table, TableFiles, TableMeta, TableOptions};
 
 /// The memtables may use `1 / CHUNK_SHARE` of the memtable memory before they are written as tables.
 const CHUNK_SHARE: u64 = 2;
@@ -37,29 +38,6 @@ const MERGE_SHARE: u64 = 8;
 const ENTRY_BYTES_MIN: u64 = 40;
 /// The same shares while the database is in use.
 const SHARE_IN_USE: u64 = 32;
-
-/// The collections that are repaired while the database is opened.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum RepairScope {
-    /// All of them.
-    All,
-    /// The live collection with this name.
-    Named(String),
-    /// All of them, except for their tiles, which a restore has copied with the ledgers.
-    Restored,
-}
-
-impl RepairScope {
-    /// Whether the collection of `descriptor` is repaired.
-    pub fn covers(&self, descriptor: &Descriptor) -> bool {
-        match self {
-            RepairScope::All | RepairScope::Restored => true,
-            RepairScope::Named(name) => {
-                descriptor.name == *name && descriptor.status == Status::Live
-            }
-        }
-    }
-}
 
 /// Result of repairing one collection.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]

@@ -10,12 +10,12 @@ use bytes::Bytes;
 use crate::collection::CollectionId;
 use crate::disk::fields::Field;
 use crate::error::Result;
-use crate::log::Position;
-use crate::shard::commit::entry::{self, Reader, malformed};
-use crate::shard::commit::requests::{MARK_BYTES, Mark};
 use crate::shard::commit::stage::Staged;
 #[cfg(feature = "cluster")]
-use crate::shard::erasure::log::orders_erasure;
+use crate::shard::entry::orders_erasure;
+use crate::shard::entry::requests::{MARK_BYTES, Mark};
+use crate::shard::entry::{self, Reader, malformed};
+use crate::wal::Position;
 
 /// The first bytes of every entry: the format version and the kind of the entry (`docs/internals/format/raft.md`). So the log and the
 /// messages to other nodes contain an entry as it was proposed, and do not copy it.

@@ -34,11 +34,11 @@ use crate::shard::Shard;
 use crate::shard::commit::committer::{Committed, Work};
 use crate::shard::commit::stage::Staged;
 use crate::shard::commit::state::{CommitState, Journal};
+use crate::shard::epoch::{Epoch, not_leader};
+use crate::shard::member::{LogPosition, Member};
 use crate::shard::replica::agreed::{
     Agreed, AgreedBatch, AgreedEntry, encode_batch, encode_opening,
 };
-use crate::shard::replica::epoch::{Epoch, not_leader};
-use crate::shard::replica::member::{LogPosition, Member};
 use crate::shard::state::ShardState;
 
 /// Returns the state to which the entry at `position` is applied. Returns `None` if this entry was applied before.

@@ -2,10 +2,10 @@
 //! (`level.rs`).
 
 use crate::collection::Descriptor;
-use crate::collection::query::{Filter, IndexFields, Target};
 use crate::error::Result;
+use crate::query::{Filter, IndexFields, Target};
 use crate::shard::Shard;
-use crate::shard::replica::level::{Level, Levels};
+use crate::shard::environment::level::{Level, Levels};
 
 /// The features that `descriptor` uses, each with its level.
 fn features_of(descriptor: &Descriptor) -> Result<Vec<(Level, &'static str)>> {

@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use crate::error::{Code, Error, Result};
-use crate::log::{self, Frame, FrameKind, Position};
 use crate::shard::Shard;
-use crate::shard::commit::entry::{Reader, malformed};
+use crate::shard::entry::{Reader, malformed};
+use crate::shard::member::LogPosition;
 use crate::shard::replica::agreed::ENTRY_HEAD;
-use crate::shard::replica::member::LogPosition;
+use crate::wal::{self, Frame, FrameKind, Position};
 
 /// The format version at the beginning of each payload.
 const VERSION: u8 = ENTRY_HEAD[0];
@@ -88,7 +88,7 @@ pub fn replay(shard: &Shard, dir: &Path) -> Result<Replayed> {
             true => each(frame),
             false => Ok(()),
         };
-        log::replay(vfs, dir, id, None, 0, &mut of_group)
+        wal::replay(vfs, dir, id, None, 0, &mut of_group)
     };
     // The last committed entry is only known at the end of the log, so it is read twice.
     let mut contents = Contents::default();

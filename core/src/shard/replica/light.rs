@@ -5,39 +5,13 @@
 //! keeps its position and its number in the epoch, so the replica skips the same batches as all others. Its log is of no use
 //! to a full replica. So a light replica never votes or leads, and sends its data only to other light ones.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
-use imbl::OrdMap;
 
-use crate::collection::{CollectionId, Descriptor, Status};
+use crate::collection::CollectionId;
 use crate::error::Result;
-use crate::shard::background::restart::RestartPoint;
-use crate::shard::commit::entry;
+use crate::shard::entry;
 use crate::shard::replica::agreed::{Agreed, AgreedEntry, encode_batch};
-
-/// What a light replica knows of the collections that it lacks.
-#[derive(Clone, Debug, Default)]
-pub struct Light {
-    /// The descriptors of the live collections, by name.
-    live: OrdMap<String, Arc<Descriptor>>,
-}
-
-impl Light {
-    /// Returns the descriptor of the live collection with this name.
-    pub fn by_name(&self, name: &str) -> Option<&Descriptor> {
-        self.live.get(name).map(|descriptor| &**descriptor)
-    }
-
-    /// Notes the newest descriptor of a collection.
-    pub(in crate::shard) fn note(&mut self, descriptor: Descriptor) {
-        if descriptor.status == Status::Live {
-            self.live.insert(descriptor.name.clone(), Arc::new(descriptor));
-        } else if self.by_name(&descriptor.name).is_some_and(|live| live.id == descriptor.id) {
-            self.live.remove(&descriptor.name);
-        }
-    }
-}
+use crate::shard::restart_point::RestartPoint;
 
 /// Returns an entry of the replicated log without everything that concerns other collections than `system`.
 pub fn reduce(agreed: &Bytes, system: CollectionId) -> Result<Bytes> {

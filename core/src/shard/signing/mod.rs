@@ -13,10 +13,6 @@
 //! The other files of this folder store the results: in the log (`signed.rs`), as the last checkpoint (`note_file.rs`), and
 //! with the signatures of witnesses (`cosigned.rs`).
 
-pub mod cosigned;
-pub(super) mod note_file;
-pub mod signed;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -29,14 +25,12 @@ use crate::proof::{self, Checkpoint, Note};
 use crate::shard::Shard;
 use crate::shard::background::scope::Scope;
 use crate::shard::commit::committer::Work;
+use crate::shard::entry::signed::{SIGNED_OF_ENTRY_MAX, Signed, SignedNote};
 use crate::shard::environment::{Durability, Environment};
 use crate::shard::open_collection::OpenCollection;
+use crate::shard::open_collection::note_file::{load_note, note_path, store_note, stored_note};
 use crate::shard::repair::heal;
-use crate::shard::signing::note_file::{load_note, store_note};
-use crate::shard::signing::signed::{SIGNED_OF_ENTRY_MAX, Signed};
 use crate::shard::state::{ShardState, View};
-
-pub use crate::shard::signing::note_file::{note_path, stored_note};
 
 /// Maximum time between writing a block and signing a checkpoint that contains it.
 pub const SIGN_INTERVAL_US: u64 = 60_000_000;
@@ -61,15 +55,6 @@ pub trait CheckpointSigner: Send + Sync + Debug {
     fn sign(&self, checkpoint: &Checkpoint) -> Result<Note>;
     /// Whether a stored note has a valid signature of the database.
     fn is_signed(&self, note: &str) -> bool;
-}
-
-/// A signed checkpoint.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SignedNote {
-    /// Size and root of the tree.
-    pub signed: Signed,
-    /// The signed note as text.
-    pub text: String,
 }
 
 /// The signer of a shard. The sealer knows the collections that wait for a signature.

@@ -7,20 +7,22 @@ use std::sync::Arc;
 use super::close::NewClose;
 use super::judge::Resolving;
 use super::locks::{LockHolder, LockKeeper};
-use super::state::{Effect, Standing};
-use super::step::{Draft, Prepared, Resolve, Step};
-use super::terms::{Decision, PrepareTerms, PreparedInfo, Share, TxnId, Verdict, conflict};
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;
 use crate::host::sync::Mutex;
 use crate::proof::{Hash, LeafKind};
 use crate::shard::Shard;
 use crate::shard::commit::committer::{Committed, Work};
-use crate::shard::commit::entry::Proposal;
 use crate::shard::commit::stage::{Stage, Staged};
 use crate::shard::commit::state::CommitState;
+use crate::shard::entry::Proposal;
 use crate::shard::environment::Signal;
-use crate::shard::replica::epoch::Permit;
+use crate::shard::epoch::Permit;
+use crate::shard::prepared::state::{Effect, Standing};
+use crate::shard::prepared::step::{Draft, Prepared, Resolve, Step};
+use crate::shard::prepared::terms::{
+    Decision, PrepareTerms, PreparedInfo, Share, TxnId, Verdict, conflict,
+};
 use crate::shard::state::{ShardState, collection_not_found};
 
 /// The parts of two-phase commit that are not replicated.

@@ -9,13 +9,13 @@ use std::sync::Arc;
 
 use super::act::{NewPrepare, Participant, Request, check_parts};
 use super::locks::LockHolder;
-use super::step::Step;
-use super::terms::{Decision, PrepareTerms, Share, Verdict};
 use crate::error::Result;
 use crate::shard::commit::committer::{Committed, Work};
-use crate::shard::commit::entry::Proposal;
 use crate::shard::commit::stage::Stage;
 use crate::shard::commit::state::CommitState;
+use crate::shard::entry::Proposal;
+use crate::shard::prepared::step::Step;
+use crate::shard::prepared::terms::{Decision, PrepareTerms, Share, Verdict};
 
 /// The home's part of a transaction that all others have prepared.
 #[derive(Debug)]

@@ -3,9 +3,6 @@
 
 use std::sync::Arc;
 
-use super::state::{Standing, Tombstone, TwoPhase};
-use super::step::{Draft, Prepared};
-use super::terms::{PrepareTerms, Share, TxnId, Verdict, conflict};
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;
 use crate::limits::{
@@ -14,6 +11,9 @@ use crate::limits::{
 };
 use crate::proof::Hash;
 use crate::shard::commit::committer::Committed;
+use crate::shard::prepared::state::{Standing, Tombstone, TwoPhase};
+use crate::shard::prepared::step::{Draft, Prepared};
+use crate::shard::prepared::terms::{PrepareTerms, Share, TxnId, Verdict, conflict};
 
 /// What to do with a Resolve.
 pub(super) enum Resolving {

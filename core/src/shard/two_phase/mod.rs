@@ -19,13 +19,13 @@
 //! Rules:
 //! - **Each step is checked before it is logged** (`judge.rs`), against the state after all earlier log entries. A
 //!   rejected step is never logged, and a logged step is never rejected. Applying a step twice has no effect
-//!   (`state.rs`, a pure function). So a transaction is prepared as soon as its Prepare is in the log.
+//!   (`prepared/state.rs`, a pure function). So a transaction is prepared as soon as its Prepare is in the log.
 //! - **The first Decide in the home's log is the decision**, no matter which client or shard sent it. COMMIT requires
 //!   that the home has prepared the transaction, and the digest of every participant, so no participant can be missing.
 //!   ABORT has no requirements. Any participant that has waited long enough may request it, so a crashed coordinator
 //!   blocks no other client.
 //! - **A request is executed by the decision to commit.** The home's Prepare contains its id. A repeated request gets
-//!   the stored result, and waits for the records if they are not visible yet (`shard/commit/requests.rs`).
+//!   the stored result, and waits for the records if they are not visible yet (`shard/entry/requests.rs`).
 //! - **Resolve assigns sequence numbers and a time when it is logged.** The time is not earlier than the decision, and
 //!   later than that of every earlier group of entries. Everything else in the records was fixed by the Prepare:
 //!   salts, bodies, commitments and revisions. After that, the records are a normal batch.
@@ -65,23 +65,13 @@ mod close;
 mod judge;
 mod locks;
 mod readers;
-mod state;
-mod step;
-mod stored;
-mod terms;
 #[cfg(test)]
 #[cfg(not(explored))]
 mod tests;
-mod trail;
 
 pub use act::{NewPrepare, Participant};
 pub use close::NewClose;
 pub use locks::{LockHolder, LockKeeper};
 pub use readers::{Reach, Readers};
-pub use state::{Effect, Standing, Tombstone, TwoPhase};
-pub use step::{Prepared, Resolve, Step};
-pub use terms::{Decision, PrepareTerms, PreparedInfo, Share, TxnId, Verdict, staged_digest};
 
 pub(super) use act::{Machinery, Request};
-pub(super) use step::is_tag;
-pub(super) use trail::StepTrail;

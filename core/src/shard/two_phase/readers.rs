@@ -9,8 +9,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::state::TwoPhase;
-use super::terms::{TxnId, conflict};
 use crate::collection::CollectionId;
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
@@ -18,6 +16,8 @@ use crate::host::bugs::bug;
 use crate::host::{Background, patience, quick, supervision};
 use crate::limits::LOCK_WAIT_MS_MAX;
 use crate::shard::Shard;
+use crate::shard::prepared::state::TwoPhase;
+use crate::shard::prepared::terms::{TxnId, conflict};
 use crate::shard::read::KeyRange;
 use crate::shard::state::{ShardState, View};
 

@@ -5,12 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::Reach;
 use super::judge::Resolving;
-use super::state::{Effect, Standing, Tombstone, TwoPhase};
-use super::step::{Draft, Prepared, Resolve, Step};
-use super::terms::{Decision, PrepareTerms, Share, TxnId, Verdict};
-use super::trail::StepTrail;
-use super::{Reach, staged_digest};
 use crate::collection::CollectionId;
 use crate::disk::fields::Field;
 use crate::doc;
@@ -19,10 +15,15 @@ use crate::host::simulated::{Dice, SimRandom};
 use crate::limits::{BEGUN_AHEAD_MS_MAX, TOMBSTONE_MS, TOMBSTONES_MAX};
 use crate::proof::LeafKind;
 use crate::shard::commit::committer::Committed;
-use crate::shard::commit::entry::{self, BatchBuilder, Entry, NewRecord, Proposal};
-use crate::shard::commit::requests::Mark;
+use crate::shard::entry::requests::Mark;
+use crate::shard::entry::{self, BatchBuilder, Entry, NewRecord, Proposal};
+use crate::shard::epoch::Permit;
+use crate::shard::prepared::staged_digest;
+use crate::shard::prepared::state::{Effect, Standing, Tombstone, TwoPhase};
+use crate::shard::prepared::step::{Draft, Prepared, Resolve, Step};
+use crate::shard::prepared::terms::{Decision, PrepareTerms, Share, TxnId, Verdict};
+use crate::shard::prepared::trail::StepTrail;
 use crate::shard::read::KeyRange;
-use crate::shard::replica::epoch::Permit;
 
 const NOW_MS: u64 = 1_767_225_600_000;
 const NOW_US: i64 = NOW_MS as i64 * 1000;

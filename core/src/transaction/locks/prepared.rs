@@ -6,7 +6,7 @@
 //! own calls can still hold such a lock: those from before it lost the lead, and those that have not
 //! noticed it yet. The log cannot wait for them, so they lose the lock. This is safe, because nothing
 //! that they have evaluated can be logged. Each call takes its permit before it asks for its locks
-//! (`shard/replica/epoch.rs`), and this permit is not valid any more.
+//! (`shard/epoch.rs`), and this permit is not valid any more.
 //!
 //! A prepare logs locks ([`Owner::locks`](super::Owner::locks)) but no predicates, because a
 //! predicate is a function and cannot be serialized. They are not needed after the prepare if the

@@ -4,8 +4,8 @@
 use std::ops::Bound;
 
 use super::predicates::Predicate;
-use crate::collection::query::{Encoded, Filter};
 use crate::document::Document;
+use crate::query::{Encoded, Filter};
 use crate::shard::read::KeyRange;
 
 /// The part of a collection that a scan or query has read: the keys from `start` (inclusive) to

@@ -84,5 +84,5 @@ fn a_mark_that_can_match_nothing_is_refused() {
 #[test]
 fn a_stored_schema_with_a_mark_that_is_not_a_boolean_still_compiles() {
     let source = doc! { "properties": { "a": { "x-subject": "true" } } }.to_object();
-    assert!(blockdb::internals::collection::schema::Schema::compile_stored(&source).is_ok());
+    assert!(blockdb::internals::schema::Schema::compile_stored(&source).is_ok());
 }

@@ -1,4 +1,4 @@
-//! A direct backup in a bucket. The engine makes its objects (`core/src/database/backup/direct`). This file gives it the bucket,
+//! A direct backup in a bucket. The engine makes its objects (`core/src/backup/direct`). This file gives it the bucket,
 //! and completes each backup with a list, by the same rules as a backup of files.
 //!
 //! The object `begun` names the progress of an interrupted run. Its parts remain until a run has stored this number.

@@ -1,4 +1,4 @@
-//! Scrubs a backup in a bucket: reads its objects, and marks the damaged ones. `core/src/database/backup/scrub` has the terms.
+//! Scrubs a backup in a bucket: reads its objects, and marks the damaged ones. `core/src/backup/scrub` has the terms.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -135,7 +135,7 @@ impl Sampler {
 mod tests {
     use std::slice::from_ref;
 
-    use blockdb::internals::disk::archive::memory::MemoryStores;
+    use blockdb::internals::archive::memory::MemoryStores;
     use blockdb::internals::shard::operations::Pass;
     use blockdb::{ArchiveSettings, Collection, Db, Durability, Options, Tuning, doc};
 

@@ -1,4 +1,4 @@
-//! Asks all nodes what they can read, until the cluster has the level of this program (`shard/replica/level.rs` in the engine).
+//! Asks all nodes what they can read, until the cluster has the level of this program (`shard/environment/level.rs` in the engine).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The background tasks of a node with further groups. Each repeats one function of `core/src/groups`. They are separate, so that a group
+//! The background tasks of a node with further groups. Each repeats one function of `core/src/sharding`. They are separate, so that a group
 //! which does not answer delays only the tasks that need it.
 
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! Carries the calls of `core/src/groups` between nodes, on the port for nodes.
+//! Carries the calls of `core/src/sharding` between nodes, on the port for nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock, Weak, mpsc};

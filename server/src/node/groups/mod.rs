@@ -1,4 +1,4 @@
-//! Runs the further groups of a node of a cluster. `core/src/groups` has their logic. This module gives it a network and threads, and
+//! Runs the further groups of a node of a cluster. `core/src/sharding` has their logic. This module gives it a network and threads, and
 //! sends each request of a client to the right group.
 //!
 //! ```text

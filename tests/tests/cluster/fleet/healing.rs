@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use blockdb::internals::groups::Survey;
-use blockdb::internals::shard::placement::directory::node_of;
+use blockdb::internals::shard::state::directory::node_of;
+use blockdb::internals::sharding::Survey;
 use blockdb_tests::simulation::campaign::{Campaign, Name};
 use blockdb_tests::simulation::mixed;
 

@@ -5,13 +5,13 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use blockdb::internals::cluster::consensus::Waiting;
-use blockdb::internals::cluster::membership::records;
+use blockdb::internals::backup::direct::Bucket;
 use blockdb::internals::database::Database;
-use blockdb::internals::database::backup::direct::Bucket;
-use blockdb::internals::groups::{Hub, Links, Message, NodeFacts};
 use blockdb::internals::host::simulated::SimClock;
-use blockdb::internals::shard::placement::directory::node_of;
+use blockdb::internals::raft::consensus::Waiting;
+use blockdb::internals::raft::membership::records;
+use blockdb::internals::shard::state::directory::node_of;
+use blockdb::internals::sharding::{Hub, Links, Message, NodeFacts};
 use blockdb::{Code, Error, Result};
 use bytes::Bytes;
 use openraft::type_config::TypeConfigExt;

@@ -14,12 +14,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::internals::cluster::membership::founding;
-use blockdb::internals::cluster::{Member, Membership};
 use blockdb::internals::disk::simulated::{CrashMode, SimDisk};
-use blockdb::internals::groups::{Hub, NewGroups, Survey};
 use blockdb::internals::host::Host;
 use blockdb::internals::host::simulated::{Dice, SimClock};
+use blockdb::internals::raft::membership::founding;
+use blockdb::internals::raft::{Member, Membership};
+use blockdb::internals::sharding::{Hub, NewGroups, Survey};
 use blockdb::{CollectionOptions, Db, Options, Result, doc};
 use blockdb_tests::simulation::{mixed, tiny};
 

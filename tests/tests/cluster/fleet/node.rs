@@ -4,19 +4,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::internals::cluster::consensus::{self, Start, Timing, Waiting};
-use blockdb::internals::cluster::data::copying;
-use blockdb::internals::cluster::data::receiving::ReceivingFolder;
-use blockdb::internals::cluster::leading::rounds::Rounds;
-use blockdb::internals::cluster::membership::founding;
-use blockdb::internals::cluster::membership::returning::Returning;
-use blockdb::internals::cluster::{Announced, RaftLog};
-use blockdb::internals::groups::placement::replicas::Needed;
-use blockdb::internals::groups::{
+use blockdb::internals::raft::consensus::{self, Start, Timing, Waiting};
+use blockdb::internals::raft::data::copying;
+use blockdb::internals::raft::data::receiving::ReceivingFolder;
+use blockdb::internals::raft::leading::rounds::Rounds;
+use blockdb::internals::raft::membership::founding;
+use blockdb::internals::raft::membership::returning::Returning;
+use blockdb::internals::raft::{Announced, RaftLog};
+use blockdb::internals::shard::epoch::Permit;
+use blockdb::internals::shard::state::directory::ReplicaId;
+use blockdb::internals::sharding::placement::replicas::Needed;
+use blockdb::internals::sharding::{
     Change, Healer, Hub, Lead, Members, Mover, RaftLead, ReplicaAllocator, Settler, StartedReplica,
 };
-use blockdb::internals::shard::placement::directory::ReplicaId;
-use blockdb::internals::shard::replica::epoch::Permit;
 use blockdb::{Code, Db, Error, Result};
 
 use super::links::{Port, Switch};

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use blockdb::internals::cluster::consensus::Waiting;
-use blockdb::internals::cluster::data::receiving::ReceivingFolder;
-use blockdb::internals::cluster::membership::joining::{NewNode, assign_number};
-use blockdb::internals::cluster::membership::recovering::{continue_alone, prepare_to_rejoin};
-use blockdb::internals::database::erasure::records::EraseOptions;
-use blockdb::internals::groups::RecoveryPlan;
+use blockdb::internals::erasure::records::EraseOptions;
+use blockdb::internals::raft::consensus::Waiting;
+use blockdb::internals::raft::data::receiving::ReceivingFolder;
+use blockdb::internals::raft::membership::joining::{NewNode, assign_number};
+use blockdb::internals::raft::membership::recovering::{continue_alone, prepare_to_rejoin};
+use blockdb::internals::sharding::RecoveryPlan;
 use blockdb::{Code, Db, doc};
 
 use super::node::copy;

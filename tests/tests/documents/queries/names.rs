@@ -1,7 +1,7 @@
 //! Fields whose names contain dots, spaces, `$` or backslashes, readings of fields, and groups of elements.
 
-use blockdb::internals::collection::query::{FieldPath, Projection, Reached};
-use blockdb::internals::collection::schema::SubjectMarks;
+use blockdb::internals::query::{FieldPath, Projection, Reached};
+use blockdb::internals::schema::SubjectMarks;
 use blockdb::{Aggregate, Code, EraseOptions, ErasedRevisions, Result, doc};
 
 use super::*;

@@ -1,8 +1,8 @@
 //! Queries by actor, revision and transaction, queries in all revisions, and differences between moments. The expected
 //! results come from the list of all written records.
 
-use blockdb::internals::collection::query::{Filter, Sort};
 use blockdb::internals::limits::DIFF_RECORDS_AT_ONCE;
+use blockdb::internals::query::{Filter, Sort};
 use blockdb::{
     Aggregate, Change, Code, EraseOptions, ErasedRevisions, LogBound, Record, Result, doc,
 };

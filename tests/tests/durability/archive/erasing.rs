@@ -3,9 +3,9 @@
 use std::sync::{Arc, mpsc};
 
 use blockdb::internals::disk::simulated::SimDisk;
-use blockdb::internals::shard::placement::directory::Directory;
-use blockdb::internals::shard::replica::renewal::renew_logs;
+use blockdb::internals::shard::incarnation::renewal::renew_logs;
 use blockdb::internals::shard::state::View;
+use blockdb::internals::shard::state::directory::Directory;
 use blockdb::proof::Positions;
 use blockdb::{Code, CollectionOptions, Db, EraseOptions, doc};
 

@@ -1,6 +1,6 @@
 //! Crashes, outages, full disks and damage.
 
-use blockdb::internals::disk::archive::is_object;
+use blockdb::internals::archive::is_object;
 use blockdb::{Code, EraseOptions, IndexOptions, doc};
 use blockdb_tests::simulation::FOLDER;
 use bytes::Bytes;

@@ -14,8 +14,8 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use blockdb::internals::disk::archive::is_object;
-use blockdb::internals::disk::archive::memory::MemoryStores;
+use blockdb::internals::archive::is_object;
+use blockdb::internals::archive::memory::MemoryStores;
 use blockdb::internals::disk::simulated::SimDisk;
 use blockdb::proof::VerifierKeys;
 use blockdb::{

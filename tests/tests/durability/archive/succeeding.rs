@@ -1,6 +1,6 @@
 //! A copied or moved folder gets only the places and backups of the folder that it replaces.
 
-use blockdb::internals::disk::archive::CLAIMS_FILE;
+use blockdb::internals::archive::CLAIMS_FILE;
 use blockdb::{ArchiveOptions, ArchiveSettings, Code, Db};
 use blockdb_tests::simulation::FOLDER;
 

@@ -9,10 +9,10 @@ use blockdb::internals::disk::Vfs;
 use blockdb::internals::disk::pool::FilePool;
 use blockdb::internals::disk::simulated::SimDisk;
 use blockdb::internals::ledger::{Ledger, LedgerOptions, LedgerPosition, PendingLeaf};
+use blockdb::internals::lsm::BlockCache;
 use blockdb::internals::maps::{
     Batch, Builder, Facts, Folder, Footer, MapProver, Run, Scan, Writer, show, stated,
 };
-use blockdb::internals::table::BlockCache;
 use blockdb::proof::answer::{
     Answer, Bound, Checker, Definition, Head, Page, Question, ShownLeaf, Statement,
 };

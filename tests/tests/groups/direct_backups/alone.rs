@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::internals::database::backup::direct::{Bucket, Head, Sent};
+use blockdb::internals::backup::direct::{Bucket, Head, Sent};
 use blockdb::internals::disk::simulated::SimDisk;
 use blockdb::internals::host::Host;
 use blockdb::internals::host::simulated::{Dice, SimClock};

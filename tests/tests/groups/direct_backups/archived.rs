@@ -3,8 +3,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use blockdb::internals::disk::archive::is_object;
-use blockdb::internals::disk::archive::memory::MemoryStores;
+use blockdb::internals::archive::is_object;
+use blockdb::internals::archive::memory::MemoryStores;
 use blockdb::{
     ArchiveSettings, BackupReport, Code, CollectionOptions, Db, Durability, EraseOptions, Keep,
     Options, Record, Result, doc,

@@ -3,7 +3,7 @@
 use blockdb::internals::disk::simulated::CrashMode;
 use blockdb::internals::host::Clock;
 use blockdb::internals::host::simulated::SimRandom;
-use blockdb::internals::shard::two_phase::{PrepareTerms, Share, TxnId, Verdict};
+use blockdb::internals::shard::prepared::{PrepareTerms, Share, TxnId, Verdict};
 use blockdb::internals::transaction::locks::LockFigures;
 use blockdb::{Result, Tuning};
 use blockdb_tests::simulation::campaign::{Campaign, Name};

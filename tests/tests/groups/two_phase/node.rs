@@ -8,11 +8,12 @@ use blockdb::document::Value;
 use blockdb::internals::ledger::Slot;
 use blockdb::internals::shard::Shard;
 use blockdb::internals::shard::commit::committer::Committed;
-use blockdb::internals::shard::commit::entry::{BatchBuilder, NewRecord, Proposal};
-use blockdb::internals::shard::commit::requests::Mark;
+use blockdb::internals::shard::entry::requests::Mark;
+use blockdb::internals::shard::entry::{BatchBuilder, NewRecord, Proposal};
+use blockdb::internals::shard::prepared::{PrepareTerms, Share, TxnId};
 use blockdb::internals::shard::read::KeyRange;
 use blockdb::internals::shard::state::View;
-use blockdb::internals::shard::two_phase::{LockHolder, Participant, PrepareTerms, Share, TxnId};
+use blockdb::internals::shard::two_phase::{LockHolder, Participant};
 use blockdb::internals::transaction::locks::{Mode, lock_of};
 use blockdb::proof::{Hash, LeafKind};
 use blockdb::{

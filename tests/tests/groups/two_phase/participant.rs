@@ -6,8 +6,8 @@ use blockdb::internals::disk::simulated::CrashMode;
 use blockdb::internals::host::Clock;
 use blockdb::internals::host::simulated::SimRandom;
 use blockdb::internals::limits::TOMBSTONE_MS;
-use blockdb::internals::shard::commit::requests::{Answer, Mark};
-use blockdb::internals::shard::two_phase::{PrepareTerms, Share, TxnId, Verdict};
+use blockdb::internals::shard::entry::requests::{Answer, Mark};
+use blockdb::internals::shard::prepared::{PrepareTerms, Share, TxnId, Verdict};
 use blockdb::internals::transaction::locks::LockFigures;
 use blockdb::{
     Code, Durability, IndexOptions, LogBound, Result, Timestamp, Transaction, TransactionOptions,

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use blockdb::document::Value;
 use blockdb::internals::host::Clock;
 use blockdb::internals::host::simulated::{Dice, SimRandom};
-use blockdb::internals::shard::two_phase::{PrepareTerms, Share, TxnId, Verdict};
+use blockdb::internals::shard::prepared::{PrepareTerms, Share, TxnId, Verdict};
 use blockdb::internals::transaction::locks::{LockFigures, Mode, lock_of};
 use blockdb::{Collection, Db, Durability, Options, Record, doc};
 use blockdb_tests::simulation::oracle;
@@ -62,7 +62,7 @@ impl Threads {
         dice: &mut Dice,
         told: impl FnOnce(),
     ) {
-        use blockdb::internals::shard::commit::entry::{BatchBuilder, NewRecord};
+        use blockdb::internals::shard::entry::{BatchBuilder, NewRecord};
         use blockdb::proof::LeafKind;
         let clock = blockdb::internals::host::real::RealClock::new();
         let txn = TxnId::new(clock.wall_us(), &SimRandom::new(dice.bits()));

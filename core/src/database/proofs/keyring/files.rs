@@ -15,12 +15,12 @@ use crate::proof::{KeyKind, SigningKey};
 
 const KEY_FILE_BYTES_MAX: u64 = 1024;
 
-pub(in crate::database) fn key_folder(dir: &Path) -> PathBuf {
+pub(crate) fn key_folder(dir: &Path) -> PathBuf {
     dir.join("global_metadata").join("keys")
 }
 
 /// The files of a pair's secrets in the key folder.
-pub(in crate::database) fn key_paths(dir: &Path, number: u32) -> [PathBuf; 2] {
+pub(crate) fn key_paths(dir: &Path, number: u32) -> [PathBuf; 2] {
     ["log", "cose"].map(|kind| key_folder(dir).join(format!("{kind}-{number}.key")))
 }
 
@@ -45,7 +45,7 @@ pub(super) fn write_key(vfs: &dyn Vfs, path: &Path, key: &SigningKey) -> Result<
 }
 
 /// Reads a key. One in PEM gets this `name` and `kind`, so it can be created before its database, whose id is a part of the name.
-pub(in crate::database) fn read_key(
+pub(crate) fn read_key(
     vfs: &dyn Vfs,
     path: &Path,
     name: &str,

@@ -47,12 +47,12 @@ impl KeyPair {
     }
 
     /// All statements by which a later key revoked this pair.
-    pub(in crate::database) fn revocations(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn revocations(&self) -> impl Iterator<Item = &str> {
         self.revocation.iter().chain(&self.more_revocations).map(String::as_str)
     }
 
     /// The text that both keys sign when this pair replaces another.
-    pub(in crate::database) fn rotation_text(&self) -> String {
+    pub(crate) fn rotation_text(&self) -> String {
         let cose = self.cose.as_ref().map(|key| format!("{key}\n")).unwrap_or_default();
         let until = Timestamp::from_micros(self.overlap_until_us);
         let name = self.log.name();
@@ -133,6 +133,6 @@ impl KeyPair {
 }
 
 /// The key of the system record of pair `number`.
-pub(in crate::database) fn record_key(number: u32) -> String {
+pub(crate) fn record_key(number: u32) -> String {
     format!("{RECORD_PREFIX}{number}")
 }

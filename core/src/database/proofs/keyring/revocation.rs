@@ -7,7 +7,7 @@ use crate::limits::NOTE_BYTES_MAX;
 use crate::proof::keys::sign_statement;
 use crate::proof::{Note, Signer, VerifierKey};
 
-pub(in crate::database) const REVOCATION: &str = "blockdb/revocation@1";
+pub(crate) const REVOCATION: &str = "blockdb/revocation@1";
 /// Maximum length of a revocation's text. The rest of the note is for its signature.
 const REVOCATION_BYTES_MAX: usize = NOTE_BYTES_MAX - 1024;
 

@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::sync::Arc;
 
-use crate::disk::archive::memory::MemoryStores;
+use crate::archive::memory::MemoryStores;
 use crate::disk::simulated::{Fault, SimDisk};
 use crate::host::Host;
 use crate::host::simulated::SimClock;

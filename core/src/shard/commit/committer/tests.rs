@@ -14,9 +14,9 @@ use crate::doc;
 use crate::host::Host;
 use crate::host::simulated::SimClock;
 use crate::proof::LeafKind;
-use crate::shard::commit::entry::{BatchBuilder, NewRecord, Proposal};
-use crate::shard::commit::requests::Mark;
-use crate::shard::replica::epoch::Permit;
+use crate::shard::entry::requests::Mark;
+use crate::shard::entry::{BatchBuilder, NewRecord, Proposal};
+use crate::shard::epoch::Permit;
 use crate::{Code, Collection, Options, Tuning};
 
 fn proposal(permit: Permit, collection: CollectionId, key: &str) -> Proposal {

@@ -1,4 +1,4 @@
-//! Counting the values that a query could not compare, sort or add (`collection/query/left_out.rs`).
+//! Counting the values that a query could not compare, sort or add (`query/left_out.rs`).
 //!
 //! The query runs on a view with [`Doubts`], which notes whether it has met such a value. An index hides the values outside
 //! of its ranges, so their places are looked up afterwards. Only then are the values counted.
@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::matches::{Matches, encoded};
-use crate::collection::query::left_out::{Notations, Subject, names};
-use crate::collection::query::{self, Access, FieldPath, Filter, Plan, Sort, Source, Warning};
 use crate::document::{Document, Object, Value};
 use crate::error::Result;
 use crate::ledger::Slot;
 use crate::limits::{LEFT_OUT_RECORDS_MIN, NAMES_EXAMINED_MAX, SORT_EXAMINED_MAX};
+use crate::query::left_out::{Notations, Subject, names};
+use crate::query::{self, Access, FieldPath, Filter, Plan, Sort, Source, Warning};
 use crate::shard::index::Index;
 use crate::shard::state::View;
 

@@ -4,14 +4,12 @@
 use super::matches::{Matches, encoded};
 use super::sweep::Part;
 use super::{Found, Query, note_use};
-use crate::collection::query::{
-    self, Adder, Aggregation, Filter, Groups, IndexFields, Sort, Target, Warning,
-};
 use crate::document::Document;
 use crate::error::Result;
 use crate::host::parallel::Workers;
 use crate::host::supervision::LargeMemory;
 use crate::ledger::{Slot, StoredLeaf};
+use crate::query::{self, Adder, Aggregation, Filter, Groups, IndexFields, Sort, Target, Warning};
 use crate::shard::state::View;
 
 /// A worker needs about this much memory besides the groups, for the columns of a stripe and a batch of keys.

@@ -5,16 +5,17 @@ use std::collections::{HashMap, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use crate::collection::query::{Filter, IndexEntry, Plan, RunBy, Runs, plan::ByteRange};
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::host::supervision::{self, LargeMemory};
 use crate::ledger::{Slot, StoredLeaf};
 use crate::limits::DISTINCT_RECORDS_MAX;
+use crate::lsm::{Scan, TableSet};
 use crate::proof::Erasures;
+use crate::query::plan::ByteRange;
+use crate::query::{Filter, IndexEntry, Plan, RunBy, Runs};
 use crate::shard::index::Index;
 use crate::shard::state::View;
-use crate::table::{Scan, TableSet};
 
 /// Memory of an entry of [`Seen`].
 const SEEN_BYTES: u64 = 32;

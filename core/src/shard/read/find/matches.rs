@@ -13,17 +13,17 @@ use super::selector::Selector;
 use super::sorted::Cutoff;
 use super::sweep::{ColumnReads, Part, Sweep, Swept};
 use super::{BATCH_MAX, Doubts, Reads};
-use crate::collection::query::column::{Row, Stripe};
-use crate::collection::query::plan::LedgerRange;
-use crate::collection::query::{
-    Access, Encoded, Filter, IndexEntry, Plan, Provenance, Sort, Target, TransactionId,
-};
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::host::parallel::Workers;
 use crate::host::{quick, supervision};
 use crate::ledger::{LedgerReader, Slot, StoredLeaf};
 use crate::proof::LeafKind;
+use crate::query::column::{Row, Stripe};
+use crate::query::plan::LedgerRange;
+use crate::query::{
+    Access, Encoded, Filter, IndexEntry, Plan, Provenance, Sort, Target, TransactionId,
+};
 use crate::shard::index::Index;
 use crate::shard::read::backward::Backward;
 use crate::shard::read::{KeyRange, Records};
@@ -465,7 +465,7 @@ impl Matches {
     }
 
     /// Calls `visit` with the values of all matching index entries, and with the number of entries that have them. Only for
-    /// plans of [`query::plan_values`](crate::collection::query::plan_values) that need no records.
+    /// plans of [`query::plan_values`](crate::query::plan_values) that need no records.
     pub fn each_value(
         &mut self,
         visit: impl FnMut(&IndexEntry<'_>, u64) -> Result<()>,

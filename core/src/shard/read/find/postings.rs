@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
 use std::sync::Arc;
 
-use crate::collection::query::words::Lookup;
 use crate::error::Result;
 use crate::host::supervision::{self, LargeMemory};
+use crate::lsm::{Scan, TableSet};
 use crate::proof::Erasures;
+use crate::query::words::Lookup;
 use crate::shard::index::Index;
 use crate::shard::state::View;
-use crate::table::{Scan, TableSet};
 
 /// Entries that are stepped over before the tables are searched instead, which takes about as long.
 const STEPS_MAX: usize = 64;

@@ -4,13 +4,13 @@ use std::collections::VecDeque;
 use std::iter::Peekable;
 use std::ops::Bound;
 
-use crate::collection::query::{Access, Plan, Sort, Target};
 use crate::error::Result;
 use crate::host::supervision;
 use crate::ledger::{LedgerReader, StoredLeaf};
+use crate::lsm::Scan;
+use crate::query::{Access, Plan, Sort, Target};
 use crate::shard::read::KeyRange;
 use crate::shard::state::View;
-use crate::table::Scan;
 
 /// Corrects the order of a plan that reads by key. The planner assumes one record per key.
 pub(super) fn correct_order(plan: &mut Plan, sort: &Sort) {

@@ -10,10 +10,10 @@ use parking_lot::Mutex;
 use super::replaced::Replaced;
 use super::sorted::Cutoff;
 use super::usable::{Usable, covered_end, is_excluded, range_of};
-use crate::collection::query::column::{Row, Selection, Stripe};
-use crate::collection::query::{Filter, Sort, Target};
 use crate::error::Result;
 use crate::host::bugs::bug;
+use crate::query::column::{Row, Selection, Stripe};
+use crate::query::{Filter, Sort, Target};
 use crate::shard::state::View;
 
 /// A stripe is scanned if more than one of so many records must be read. Each frame would be decompressed anyway.

@@ -6,13 +6,13 @@ use std::collections::{BinaryHeap, VecDeque};
 use super::matches::{Matches, encoded};
 use super::sweep::{ColumnReads, Part};
 use super::{BATCH_MAX, Doubts, Reads};
-use crate::collection::query::Sort;
-use crate::collection::query::column::{Row, Stripe};
 use crate::document::Document;
 use crate::error::{Error, Result};
 use crate::host::supervision::LargeMemory;
 use crate::ledger::{LedgerReader, Slot, StoredLeaf};
 use crate::limits::SORT_BYTES_MAX;
+use crate::query::Sort;
+use crate::query::column::{Row, Stripe};
 use crate::shard::state::View;
 
 /// Estimated memory of a sort entry in addition to its key.

@@ -10,11 +10,11 @@ use std::sync::Arc;
 
 use super::scan::{Scan, Scanned, Sieve};
 use super::selector::{Bound, Selected, Selector, Span};
-use crate::collection::query::column::{Row, Stripe};
-use crate::collection::query::{Sort, Target};
 use crate::error::Result;
 use crate::host::supervision;
 use crate::ledger::{LedgerReader, StoredLeaf};
+use crate::query::column::{Row, Stripe};
+use crate::query::{Sort, Target};
 
 /// The stripes that are selected at a time. The sweep holds their columns in memory.
 const AHEAD_MAX: usize = 16;

@@ -3,10 +3,10 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::collection::query::column::Numbers;
-use crate::collection::query::{Access, Filter, Plan, Target};
 use crate::error::Result;
 use crate::limits::NAMED_COLUMNS_MAX;
+use crate::query::column::Numbers;
+use crate::query::{Access, Filter, Plan, Target};
 use crate::shard::columns::{ColumnFile, Files, field_id};
 use crate::shard::state::View;
 

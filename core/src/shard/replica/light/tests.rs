@@ -8,8 +8,8 @@ use crate::disk::simulated::SimDisk;
 use crate::host::Host;
 use crate::host::simulated::SimClock;
 use crate::shard::Shard;
+use crate::shard::member::LogPosition;
 use crate::shard::replica::agreement::Agreement;
-use crate::shard::replica::member::LogPosition;
 use crate::{Code, CollectionOptions, Db, Options, doc};
 
 const DIR: &str = "/db";

@@ -1,9 +1,9 @@
 //! The predicate of scans covers every document that would change the result, and few others.
 
 use super::*;
-use crate::collection::query::Filter;
 use crate::doc;
 use crate::document::Document;
+use crate::query::Filter;
 
 fn filter(document: Document) -> Filter {
     Filter::parse(&document.to_object()).expect("a filter")

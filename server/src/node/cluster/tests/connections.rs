@@ -1,8 +1,8 @@
 //! Tests of the connections between nodes: many requests at once, and restarts.
 
 use blockdb::doc;
-use blockdb::internals::cluster::peer::{Peer, client, identity_target};
-use blockdb::internals::cluster::{TypeConfig, Vote};
+use blockdb::internals::raft::peer::{Peer, client, identity_target};
+use blockdb::internals::raft::{TypeConfig, Vote};
 use blockdb::internals::shard::commit::acts::Act;
 use blockdb_proto::cluster as wire;
 use blockdb_test_support::{ports, wait};

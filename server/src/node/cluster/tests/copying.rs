@@ -1,11 +1,11 @@
 //! Tests of nodes that are starting and have to copy the data of another one, or send theirs. The tests of
-//! `core/src/cluster` show when a node refuses to copy.
+//! `core/src/raft` show when a node refuses to copy.
 
 use std::path::Path;
 
-use blockdb::internals::cluster::peer::client;
-use blockdb::internals::shard::background::restart::RestartPoint;
-use blockdb::internals::shard::replica::level::Level;
+use blockdb::internals::raft::peer::client;
+use blockdb::internals::shard::environment::level::Level;
+use blockdb::internals::shard::restart_point::RestartPoint;
 use blockdb::{Code, Error};
 use blockdb_proto::cluster as wire;
 use blockdb_test_support::{ports, wait};

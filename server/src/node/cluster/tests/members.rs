@@ -6,10 +6,10 @@ use std::net::{SocketAddr, TcpStream};
 
 use blockdb::Options;
 use blockdb::api::remote::Credentials;
-use blockdb::internals::cluster::membership::{founding, members, recovering};
-use blockdb::internals::cluster::peer::client;
-use blockdb::internals::cluster::{Member, Membership};
-use blockdb::internals::shard::replica::level::Level;
+use blockdb::internals::raft::membership::{founding, members, recovering};
+use blockdb::internals::raft::peer::client;
+use blockdb::internals::raft::{Member, Membership};
+use blockdb::internals::shard::environment::level::Level;
 use blockdb_proto::cluster as wire;
 use blockdb_test_support::{ports, wait};
 use openraft::ChangeMembers;

@@ -16,13 +16,13 @@ mod upgrading;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use blockdb::internals::cluster::membership::founding;
-use blockdb::internals::cluster::peer::{Peer, Peers, identity_target};
-use blockdb::internals::cluster::{Member, Membership, NodeId};
 use blockdb::internals::collection::CollectionId;
 use blockdb::internals::host::Host;
-use blockdb::internals::shard::background::restart::RestartPoint;
-use blockdb::internals::shard::replica::member::Identity;
+use blockdb::internals::raft::membership::founding;
+use blockdb::internals::raft::peer::{Peer, Peers, identity_target};
+use blockdb::internals::raft::{Member, Membership, NodeId};
+use blockdb::internals::shard::member::Identity;
+use blockdb::internals::shard::restart_point::RestartPoint;
 use blockdb::{Db, Options, Result};
 use blockdb_proto::cluster as wire;
 use blockdb_test_support::{ports, wait};

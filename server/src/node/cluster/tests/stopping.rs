@@ -4,9 +4,9 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 
-use blockdb::internals::cluster::membership::founding;
-use blockdb::internals::cluster::{RaftLog, RaftLogOptions, TypeConfig};
 use blockdb::internals::host::Host;
+use blockdb::internals::raft::membership::founding;
+use blockdb::internals::raft::{RaftLog, RaftLogOptions, TypeConfig};
 use blockdb::{Code, Options, TransactionOptions, VerifyOptions, doc};
 use blockdb_test_support::{ports, wait};
 use openraft::storage::RaftLogStorage;

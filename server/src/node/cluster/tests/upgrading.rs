@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use blockdb::internals::cluster::membership::members;
-use blockdb::internals::cluster::peer::{client, identity_target};
-use blockdb::internals::shard::replica::level::Level;
-use blockdb::internals::shard::replica::member::Identity;
+use blockdb::internals::raft::membership::members;
+use blockdb::internals::raft::peer::{client, identity_target};
+use blockdb::internals::shard::environment::level::Level;
+use blockdb::internals::shard::member::Identity;
 use blockdb_proto::cluster as wire;
 use blockdb_test_support::{ports, wait};
 

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use blockdb::internals::table::cache::{CacheKey, Kind};
+use blockdb::internals::lsm::cache::{CacheKey, Kind};
 
 use crate::trace::{Access, Score};
 

@@ -2,7 +2,7 @@
 
 use std::hash::BuildHasherDefault;
 
-use blockdb::internals::table::cache::{
+use blockdb::internals::lsm::cache::{
     BlockCache, CacheKey, ENTRY_OVERHEAD_BYTES, PlaceHasher, RecentKeys,
 };
 use quick_cache::Weighter;

@@ -15,7 +15,7 @@ use std::collections::HashSet;
 use std::path::PathBuf;
 
 use anyhow::Result;
-use blockdb::internals::table::cache::BlockCache;
+use blockdb::internals::lsm::cache::BlockCache;
 use clap::Parser;
 
 use caches::{OnePool, replay};

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use blockdb::internals::table::cache::{CacheKey, ENTRY_OVERHEAD_BYTES, Kind};
+use blockdb::internals::lsm::cache::{CacheKey, ENTRY_OVERHEAD_BYTES, Kind};
 
 /// The time to find a record in tables and ledger if all their pieces are cached. Their misses are counted separately.
 const SEARCH_NS: u64 = 1500;

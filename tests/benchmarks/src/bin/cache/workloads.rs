@@ -1,8 +1,8 @@
 //! Seeded models of the engine's accesses. Sizes are those of the example in `docs/internals/costs.md`. The pieces of a
 //! read and their admission follow `ledger/mod.rs`, `ledger/store/frames.rs`, `ledger/read/ahead.rs` and
-//! `table/reader.rs` of the engine.
+//! `lsm/reader.rs` of the engine.
 
-use blockdb::internals::table::cache::Kind;
+use blockdb::internals::lsm::cache::Kind;
 
 use crate::trace::{Access, Admission, BLOCK_BYTES};
 

@@ -36,8 +36,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
-use blockdb::internals::cluster::Member;
-use blockdb::internals::cluster::membership::founding;
+use blockdb::internals::raft::Member;
+use blockdb::internals::raft::membership::founding;
 use blockdb::{ConnectOptions, Db, Options, Reads, doc};
 use command::free_ports;
 use process::{Process, Used};

@@ -15,11 +15,11 @@ use crate::disk::pool::FilePool;
 use crate::disk::simulated::SimDisk;
 use crate::error::{Code, Result};
 use crate::ledger::{Ledger, LedgerOptions, LedgerPosition, PendingLeaf};
+use crate::lsm::cache::BlockCache;
 use crate::proof::tlog_tiles::{TileContent, bundle_files, tile_files};
 use crate::proof::{
     Checkpoint, Hash, KeyKind, LeafKind, SigningKey, commitment, hash_leaf, hash_node,
 };
-use crate::table::cache::BlockCache;
 
 const ORIGIN: &str = "blockdb.example/shop/orders";
 const OUT: &str = "/out/log";

@@ -1,0 +1,327 @@
+//! The places to which closed segments move: buckets and folders. The engine gets them from outside ([`Stores`]), so it needs no
+//! runtime and no HTTP client. `ledger/archive` decides what is in the objects, and `shard/archive` when segments move.
+//! `owner.rs` keeps copies of a database from changing its objects.
+
+mod cache;
+mod claims;
+mod former;
+mod marker;
+#[cfg(any(test, feature = "simulated"))]
+pub mod memory;
+mod owner;
+mod place;
+mod settings;
+mod standing;
+mod succession;
+
+use std::collections::BTreeMap;
+use std::fmt::{Debug, Display};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::disk::Vfs;
+use crate::disk::found::{found, remove_found};
+use crate::error::{Code, Error, Result, Storage};
+use crate::host::sync::Mutex;
+use crate::host::sync::atomic::{AtomicU64, Ordering};
+use crate::host::{Clock, Host, Random, quick};
+
+pub(crate) use cache::ChunkCache;
+pub use claims::CLAIMS_FILE;
+use claims::Claims;
+pub use marker::{OWNER_FOLDER, test_store};
+pub(crate) use owner::Identity;
+use owner::Ownership;
+pub use owner::{NodeReport, Peers};
+pub use place::{Place, Traffic};
+pub use settings::{ArchiveSettings, SETTINGS_FILE};
+
+/// A file in the folder of the database that is deleted if the disk is too full for the step that frees it.
+pub const SPARE_FILE: &str = "archive.spare";
+const SPARE_BYTES: usize = 1 << 20;
+/// How long background work leaves archived segments alone after a read has failed.
+const REST_US: u64 = 3_000_000;
+
+/// Named objects that never change. All methods block. Names have parts that are separated by `/`.
+pub trait ObjectStore: Send + Sync + Debug {
+    /// Creates the folder of a place that was never used. Other methods fail while it is missing.
+    fn prepare(&self) -> Result<()>;
+
+    /// The part `range` of an object, or all of it, and the length of the whole object. The part is shorter if the object ends
+    /// before it. `None` if the object does not exist.
+    fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Option<(Bytes, u64)>>;
+
+    /// Stores an object durably, unless one of this name exists. If two callers do this at once, one of the contents is stored.
+    fn create(&self, name: &str, bytes: Bytes) -> Result<()>;
+
+    /// The names and lengths of all objects below `folder`, including those that were created a moment ago.
+    fn list(&self, folder: &str) -> Result<Vec<(String, u64)>>;
+
+    /// The names of the folders directly below `folder`, which is empty for the whole place. They begin with `folder`.
+    fn folders(&self, folder: &str) -> Result<Vec<String>>;
+
+    /// The names below `folder` that are not listed, and under which content is kept: that of interrupted writes, and versions of
+    /// deleted objects. [`ObjectStore::delete`] removes them.
+    fn remains(&self, folder: &str) -> Result<Vec<String>>;
+
+    /// Deletes an object with all its versions. This succeeds if it does not exist.
+    fn delete(&self, name: &str) -> Result<()>;
+}
+
+/// Whether the file that a fault names is an object in an archive. Its name has two positions with 20 digits, which no local file has.
+pub fn is_object(file: &Path) -> bool {
+    let is_position = |text: &str| text.len() == 20 && text.bytes().all(|it| it.is_ascii_digit());
+    let positions = file.file_stem().and_then(|stem| stem.to_str()?.split_once('-'));
+    positions.is_some_and(|(first, end)| is_position(first) && is_position(end))
+}
+
+/// Opens places by their addresses.
+pub trait Stores: Send + Sync + Debug {
+    /// Returns the store at `address`, without a request. `settings` say how to reach a bucket.
+    fn open(&self, address: &str, settings: &ArchiveSettings) -> Result<Arc<dyn ObjectStore>>;
+
+    /// The service that the setting `endpoint` leads to now, in a form that leads there also after the environment has changed.
+    fn service(&self, endpoint: &str) -> String {
+        endpoint.to_owned()
+    }
+}
+
+/// The settings, places and cache of the archive of one database. All its groups share it.
+#[derive(Debug)]
+pub struct Archive {
+    /// Fixed when the database is opened. They are empty if it has no archive.
+    settings: ArchiveSettings,
+    /// Opens the object stores. `None` if this program cannot use archives.
+    stores: Option<Arc<dyn Stores>>,
+    /// Times the rests, the checks of the ownership and the outages of places.
+    clock: Arc<dyn Clock>,
+    /// The source of the tokens in markers.
+    random: Arc<dyn Random>,
+    /// The places by address, each opened at its first use. Lock order: this mutex, then `claims`.
+    places: Mutex<BTreeMap<String, Arc<Place>>>,
+    /// The chunks that were fetched last, from any place.
+    cache: ChunkCache,
+    /// The file system of the local folder `dir`.
+    vfs: Arc<dyn Vfs>,
+    /// The folder of the database.
+    dir: PathBuf,
+    /// Locked while [`SPARE_FILE`] changes.
+    spare: Mutex<()>,
+    /// Which copy of the database this is. Group 0 sets it, and all groups read it.
+    identity: Mutex<Identity>,
+    /// `None` until the file is read.
+    claims: Mutex<Option<Claims>>,
+    /// The results of the checks that this database owns its objects.
+    ownership: Ownership,
+    /// Until when background work rests, in monotonic microseconds. 0 if it does not.
+    rest_us: AtomicU64,
+}
+
+impl Archive {
+    /// The archive of the database in `dir`, whose memory budget is `memory_bytes`.
+    pub fn new(
+        host: &Host,
+        dir: &Path,
+        memory_bytes: u64,
+        settings: ArchiveSettings,
+        stores: Option<Arc<dyn Stores>>,
+    ) -> Archive {
+        Archive {
+            settings,
+            stores,
+            clock: host.clock.clone(),
+            random: host.random.clone(),
+            places: Mutex::default(),
+            cache: ChunkCache::for_memory(memory_bytes),
+            vfs: host.vfs.clone(),
+            dir: dir.to_owned(),
+            spare: Mutex::default(),
+            identity: Mutex::default(),
+            claims: Mutex::default(),
+            ownership: Ownership::default(),
+            rest_us: AtomicU64::new(0),
+        }
+    }
+
+    /// The settings. They are empty if the database has none.
+    pub fn settings(&self) -> &ArchiveSettings {
+        &self.settings
+    }
+
+    /// Notes which copy of the database this is. Only group 0 knows it.
+    pub(crate) fn set_identity(&self, identity: Identity) {
+        *self.identity.lock() = identity;
+    }
+
+    pub(crate) fn identity(&self) -> Identity {
+        self.identity.lock().clone()
+    }
+
+    /// Connects it with the other nodes of its cluster.
+    pub fn set_peers(&self, peers: Arc<dyn Peers>) {
+        *self.ownership.peers.lock() = Some(peers);
+    }
+
+    /// The folder of this database in each place. A restored database has another one than its original.
+    pub(crate) fn own_folder(&self) -> String {
+        let identity = self.identity.lock();
+        format!("{}-{}", identity.database, identity.lineage)
+    }
+
+    /// The folder in each place for the objects of a collection.
+    pub(crate) fn folder(&self, collection: impl Display) -> String {
+        format!("{}/{collection}", self.own_folder())
+    }
+
+    /// Whether this program can open places.
+    pub fn has_stores(&self) -> bool {
+        self.stores.is_some()
+    }
+
+    /// The place that the settings name.
+    pub fn own_place(&self) -> Option<Arc<Place>> {
+        (!self.settings.place.is_empty()).then(|| self.place(&self.settings.place))
+    }
+
+    /// The folders that this copy of the database has claimed, with their places, and its folder in the place of the settings.
+    pub(crate) fn claimed(&self) -> Result<Vec<(Arc<Place>, String)>> {
+        let mut all: Vec<_> =
+            self.own_place().map(|it| (it, self.own_folder())).into_iter().collect();
+        let claims = self.claims()?.claims;
+        let own =
+            (!claims.is_empty()).then(|| self.fingerprint()).transpose()?.unwrap_or_default().0;
+        // A copy of the folder has the claims of its original, which must not concern it.
+        for claim in claims.into_iter().filter(|claim| claim.term > 0 && claim.fingerprint == own) {
+            if !all
+                .iter()
+                .any(|(place, it)| place.address() == claim.address && *it == claim.folder)
+            {
+                all.push((self.place(&claim.address), claim.folder));
+            }
+        }
+        Ok(all)
+    }
+
+    /// Creates the folder of `place`, unless this database has used it. Then a missing folder is a disk that is not mounted.
+    pub(crate) fn prepare(&self, place: &Place) -> Result<()> {
+        if self.has_claim(place)? { Ok(()) } else { place.prepare() }
+    }
+
+    /// Whether this database has had a place. If its file cannot be read, the work on the archive reports this.
+    pub(crate) fn has_places(&self) -> bool {
+        self.claimed().map_or(true, |all| !all.is_empty())
+    }
+
+    /// Whether this database has written a marker to `place`.
+    pub(crate) fn has_claim(&self, place: &Place) -> Result<bool> {
+        Ok(self.claims()?.claims.iter().any(|it| it.address == place.address() && it.term > 0))
+    }
+
+    /// The place that has the objects below `folder`, which were sent to `address`. If the settings name another place, and
+    /// this has them, the operator has moved them there.
+    pub fn place_of(&self, address: &str, folder: &str) -> Result<Arc<Place>> {
+        let Some(own) = self.own_place().filter(|own| own.address() != address) else {
+            return Ok(self.place(address));
+        };
+        self.prepare(&own)?;
+        Ok(if own.list(folder)?.is_empty() { self.place(address) } else { own })
+    }
+
+    /// The place at `address`. One that the settings named earlier is reached as it was then.
+    pub(crate) fn place(&self, address: &str) -> Arc<Place> {
+        let open = || {
+            let mut settings = self.settings.clone();
+            let mut plain = address;
+            let claims = (settings.place != address).then(|| self.claims()).transpose();
+            let mut all = claims.iter().flatten().flat_map(|it| &it.claims);
+            if let Some(claim) = all.find(|it| it.address == address) {
+                plain = address.strip_suffix(&claim.service()).unwrap_or(address);
+                settings.endpoint = claim.endpoint.clone();
+                settings.region = claim.region.clone();
+            }
+            let store = claims.and_then(|_| match &self.stores {
+                Some(stores) => stores.open(plain, &settings),
+                None => Err(Error::new(
+                    Code::Unsupported,
+                    "this program cannot open archives; connect to a server, or in Rust use `blockdb_storage::options`",
+                )),
+            });
+            Arc::new(Place::new(address, settings, store, self.clock.clone()))
+        };
+        self.places.lock().entry(address.to_owned()).or_insert_with(open).clone()
+    }
+
+    /// Asks each place again whose last request has failed. So a failure that a reader has met is known until it ends.
+    pub(crate) fn probe(&self) -> Result<()> {
+        let places: Vec<Arc<Place>> = self.places.lock().values().cloned().collect();
+        places.iter().try_for_each(|place| place.probe())
+    }
+
+    pub(crate) fn cache(&self) -> &ChunkCache {
+        &self.cache
+    }
+
+    pub(crate) fn random(&self) -> &dyn Random {
+        &*self.random
+    }
+
+    /// Notes the result of a read. If the archive did not answer, background work rests.
+    pub(crate) fn noting<T>(&self, result: Result<T>) -> Result<T> {
+        let is_away = result.as_ref().is_err_and(|error| error.code() == Code::Unavailable);
+        // A thread that must not wait has not asked.
+        if is_away && !quick::has_failed() {
+            self.rest();
+        }
+        result
+    }
+
+    /// Lets background work leave archived segments alone for some time.
+    pub(crate) fn rest(&self) {
+        self.rest_us.store(self.clock.monotonic_us() + REST_US, Ordering::Release);
+    }
+
+    /// Until when background work must not read archived segments, in monotonic microseconds.
+    pub fn rests_until_us(&self) -> Option<u64> {
+        let until_us = self.rest_us.load(Ordering::Acquire);
+        (until_us > 0 && self.clock.monotonic_us() < until_us).then_some(until_us)
+    }
+
+    /// Whether the archive has probably caused `error`, which was returned a moment ago.
+    pub fn has_caused(&self, error: &Error) -> bool {
+        error.code() == Code::Unavailable && self.rests_until_us().is_some()
+    }
+
+    /// Creates [`SPARE_FILE`] if it is missing and the disk has space for it.
+    pub(crate) fn keep_spare(&self) -> Result<()> {
+        let _turn = self.spare.lock();
+        let vfs = &*self.vfs;
+        let path = self.dir.join(SPARE_FILE);
+        if found(vfs.open(&path, crate::disk::Access::Read)).during("open", &path)?.is_some() {
+            return Ok(());
+        }
+        let create = || vfs.create(&path, false)?.write_all_at(&vec![0; SPARE_BYTES], 0);
+        match create().during("write", &path) {
+            Err(error) if error.code() == Code::StorageFull => remove_found(vfs, &path),
+            created => created,
+        }
+    }
+
+    /// Deletes [`SPARE_FILE`].
+    pub(crate) fn use_spare(&self) -> Result<()> {
+        let _turn = self.spare.lock();
+        remove_found(&*self.vfs, &self.dir.join(SPARE_FILE))
+    }
+
+    /// Runs `write`. If the disk is full, deletes [`SPARE_FILE`] and runs it again.
+    pub(crate) fn despite_full_disk(&self, write: impl Fn() -> Result<()>) -> Result<()> {
+        match write() {
+            Err(error) if error.code() == Code::StorageFull => {
+                self.use_spare().and_then(|()| write())
+            }
+            written => written,
+        }
+    }
+}

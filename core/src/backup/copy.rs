@@ -1,0 +1,341 @@
+//! The ledgers of a folder that is not an open database: a backup, or a database that a restore is
+//! creating. They grow by whole blocks copied from other ledgers. Only blocks below the ends in the
+//! restart point are valid.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::archive::{Archive, SETTINGS_FILE};
+use crate::collection::CollectionId;
+use crate::database::recovery::{FOLDERS, SHARD, make_folders, refuse_remains, take_lock};
+use crate::disk::encryption::folder::KEY_FILES;
+use crate::disk::found::{list_found, read_found};
+use crate::disk::pool::FilePool;
+use crate::disk::replace::replace_file;
+use crate::disk::{Vfs, VfsLock};
+use crate::error::{Error, Result, Storage};
+use crate::host::Host;
+use crate::ledger::{Destination, Ledger, LedgerOptions, LedgerPosition, OldestLocal, Sending};
+use crate::limits::NOTE_BYTES_MAX;
+use crate::lsm::BlockCache;
+use crate::maps;
+use crate::proof::Positions;
+use crate::shard::restart_point::{self, RestartPoint};
+
+/// Limit of open files. They are closed when the copy is dropped.
+const FILE_HANDLES_MAX: usize = 16;
+const CACHE_BYTES: u64 = 4 << 20;
+
+/// The ledgers of a folder.
+#[derive(Debug)]
+pub(crate) struct Copy {
+    dir: PathBuf,
+    pub(super) vfs: Arc<dyn Vfs>,
+    pool: Arc<FilePool>,
+    cache: Arc<BlockCache>,
+    segment_bytes: u64,
+}
+
+/// What a copy gets of the archived segments of its source.
+#[derive(Clone, Copy)]
+pub(crate) enum Archived<'a> {
+    /// Their stubs.
+    Referred,
+    /// Their blocks. It moves each segment to an archive of its own as soon as this is due.
+    Sent(&'a Destination, &'a dyn Fn(&OldestLocal) -> Result<bool>),
+    /// Their blocks.
+    Copied,
+}
+
+/// The result of copying one ledger.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Copied {
+    /// The end of the copy; everything before it is durable.
+    pub end: LedgerPosition,
+    /// Blocks that this call added, and their bytes.
+    pub blocks: u64,
+    pub bytes: u64,
+}
+
+impl Copy {
+    /// Refers to the ledgers in `dir` without accessing any file.
+    pub fn new(host: &Host, dir: &Path, segment_bytes: u64) -> Self {
+        let vfs = host.vfs.clone();
+        let dir = dir.to_owned();
+        let pool = Arc::new(FilePool::new(vfs.clone(), FILE_HANDLES_MAX));
+        Copy { dir, vfs, pool, cache: Arc::new(BlockCache::new(CACHE_BYTES)), segment_bytes }
+    }
+
+    /// Lets its ledgers read archived segments.
+    pub fn with_archive(self, archive: &Arc<Archive>) -> Self {
+        self.pool.set_archive(archive);
+        self
+    }
+
+    /// The free space of its disk, if the system reports it.
+    pub fn free_bytes(&self) -> Result<Option<u64>> {
+        self.vfs.free_bytes(&self.dir).during("check the space of", &self.dir)
+    }
+
+    /// The runs that an audit keeps in the folder of a collection.
+    pub fn maps(&self, id: CollectionId) -> maps::Folder {
+        maps::Folder::new(self.pool.clone(), self.folder(id).join(maps::FOLDER), id.0)
+    }
+
+    /// The folder of a collection.
+    pub(super) fn folder(&self, id: CollectionId) -> PathBuf {
+        self.dir.join("collections").join(id.folder())
+    }
+
+    /// A ledger that ends at `position`.
+    pub fn ledger(&self, id: CollectionId, position: LedgerPosition) -> Ledger {
+        let options = LedgerOptions { segment_bytes: self.segment_bytes, ..Default::default() };
+        let pool = self.pool.clone();
+        let cache = self.cache.clone();
+        Ledger::open(pool, cache, self.folder(id), id.0, options, position)
+    }
+
+    /// Opens the ledger of `id`, which ends at `start`, to add blocks from elsewhere.
+    pub fn begin(&self, id: CollectionId, start: LedgerPosition) -> Result<Ledger> {
+        let ledger = self.ledger(id, start);
+        let folder = self.folder(id);
+        self.vfs.create_dir(&folder).during("create folder", &folder)?;
+        ledger.cut()?;
+        Ok(ledger)
+    }
+
+    /// Appends the blocks of `source` up to `end_seq` to the ledger of `id`, which ends at `start`.
+    /// Then it reads the written blocks back and compares the root and the last header with those
+    /// of `source`.
+    pub fn grow(
+        &self,
+        id: CollectionId,
+        start: LedgerPosition,
+        source: &Ledger,
+        end_seq: u64,
+        archived: Archived<'_>,
+    ) -> Result<Copied> {
+        let ledger = self.ledger(id, start);
+        if start.end_seq >= end_seq {
+            let bytes = ledger.copy_blocks(source, end_seq)?;
+            return Ok(Copied { end: start, blocks: 0, bytes });
+        }
+        let folder = self.folder(id);
+        self.vfs.create_dir(&folder).during("create folder", &folder)?;
+        // Remove blocks that an interrupted copy left after the end in the restart point.
+        ledger.cut()?;
+        let (first_bytes, checked_seq) = match archived {
+            Archived::Referred => refer(&ledger, source, end_seq)?,
+            Archived::Sent(to, is_due) => pass_on(&ledger, source, end_seq, to, is_due)?,
+            Archived::Copied => (0, 0),
+        };
+        let bytes = first_bytes + ledger.copy_blocks(source, end_seq)?;
+        let end = ledger.sync()?;
+        // The last header contains the root of all leaves before it, so equal headers and equal
+        // roots mean equal ledgers.
+        let is_same = end.head == source.chained_head(end_seq)?
+            && ledger.root_read_back(start.end_seq.max(checked_seq))? == ledger.root()?;
+        if !is_same {
+            return Err(Error::corrupt(
+                &folder,
+                0,
+                "the copied blocks differ when they are read back",
+            ));
+        }
+        Ok(Copied { end, blocks: end.blocks - start.blocks, bytes })
+    }
+
+    /// Replaces the ledger of `id` by a copy of the files of `source`, of which parts are lost. See [`Ledger::salvage`].
+    pub fn salvage(
+        &self,
+        id: CollectionId,
+        source: &Ledger,
+        is_lost: &dyn Fn(&Error) -> bool,
+    ) -> Result<Positions> {
+        self.begin(id, LedgerPosition::default())?.salvage(source, is_lost)
+    }
+
+    /// Reads and hashes the local segments of a ledger that ends at `end`, and compares its head and root with the
+    /// stored ones.
+    #[cfg(feature = "cluster")]
+    pub fn check(&self, id: CollectionId, end: LedgerPosition) -> Result<()> {
+        let ledger = self.ledger(id, end);
+        ledger.cut()?;
+        let is_same = ledger.chained_head(end.end_seq)? == end.head
+            && ledger.root_read_back(ledger.archived_end()?)? == ledger.root()?;
+        match is_same {
+            true => Ok(()),
+            false => Err(Error::corrupt(&self.folder(id), 0, "the copy differs from its source")),
+        }
+    }
+
+    /// Erases all documents of a purged collection, including those copied before the purge.
+    /// Returns the new end of the ledger.
+    pub fn purge(&self, id: CollectionId, end: LedgerPosition) -> Result<LedgerPosition> {
+        self.maps(id).clear()?;
+        let ledger = self.ledger(id, end);
+        ledger.purge_bodies()?;
+        Ok(ledger.position())
+    }
+
+    /// Whether an erasure or a purge has passed over damage in the ledger of `id`.
+    pub fn has_met_damage(&self, id: CollectionId) -> bool {
+        self.pool
+            .damages()
+            .list()
+            .iter()
+            .any(|it| !it.is_repaired && it.file.starts_with(self.folder(id)))
+    }
+
+    /// Erases the documents of the records `due`, which were copied before their erasure. Returns the new end of the
+    /// ledger, or `corrupt` if one of their segments is damaged.
+    pub fn erase(
+        &self,
+        id: CollectionId,
+        end: LedgerPosition,
+        due: &Positions,
+    ) -> Result<LedgerPosition> {
+        let ledger = self.ledger(id, end);
+        ledger.hide(due);
+        ledger.erase(due, &|| {}).and_then(|()| ledger.check_frames(due))?;
+        Ok(ledger.position())
+    }
+
+    /// Copies the last signed checkpoint of a collection from the folder `from`, if there is one.
+    pub fn take_note(&self, id: CollectionId, from: &Path) -> Result<()> {
+        let path = from.join("checkpoint");
+        let note = read_found(&*self.vfs, &path, NOTE_BYTES_MAX)?;
+        note.map_or(Ok(()), |note| self.put_note(id, &note))
+    }
+
+    /// Whether the file with the last signed checkpoint of a collection exists.
+    pub(super) fn has_note(&self, id: CollectionId) -> Result<bool> {
+        let entries = list_found(&*self.vfs, &self.folder(id))?;
+        Ok(entries.iter().any(|entry| entry.name == "checkpoint"))
+    }
+
+    /// Stores the last signed checkpoint of a collection.
+    pub fn put_note(&self, id: CollectionId, note: &[u8]) -> Result<()> {
+        replace_file(&*self.vfs, &self.note_path(id), note)
+    }
+
+    /// The file with the last signed checkpoint of a collection.
+    pub(super) fn note_path(&self, id: CollectionId) -> PathBuf {
+        self.folder(id).join("checkpoint")
+    }
+
+    /// Stores the restart point, which makes all copied blocks valid at once.
+    pub fn store(&self, restart: &RestartPoint, database_id: CollectionId) -> Result<()> {
+        let folder = self.dir.join("collections");
+        self.vfs.sync_dir(&folder).during("sync folder", &folder)?;
+        restart.store(&*self.vfs, &self.dir, database_id, SHARD)
+    }
+
+    /// Gives a new backup folder a restart point without collections. Without one, the ledgers of an interrupted first
+    /// backup would look like a damaged database, and no backup could use the folder again.
+    pub fn begin_backup(&self, found: &RestartPoint, database_id: CollectionId) -> Result<()> {
+        if found.copied.is_some() {
+            return Ok(());
+        }
+        let empty =
+            RestartPoint { copied: Some(restart_point::Copied::Backup), ..RestartPoint::default() };
+        self.store(&empty, database_id)
+    }
+}
+
+/// Adds the archived segments of `source` before `end_seq` to `ledger` as references. Returns the length of the blocks that it had
+/// to copy, and the end of the last reference.
+fn refer(ledger: &Ledger, source: &Ledger, end_seq: u64) -> Result<(u64, u64)> {
+    let mut bytes = 0;
+    let mut referred_seq = 0;
+    let next_seq = || ledger.position().end_seq;
+    while let Some(reference) = source.reference_at(next_seq())?
+        && reference.end_seq() < end_seq
+        && ledger.takes_references()?
+    {
+        if reference.first_seq() < next_seq() {
+            // The last backup has ended within this segment.
+            bytes += ledger.copy_blocks(source, reference.end_seq())?;
+        } else {
+            ledger.append_reference(&reference)?;
+            referred_seq = reference.end_seq();
+        }
+    }
+    Ok((bytes, referred_seq))
+}
+
+/// Copies the blocks of `source` before `end_seq`, and moves each full segment to `to` if it `is_due`. So the disk needs no more space
+/// than that of the original. Returns the length of the blocks, and the end of those that were moved.
+fn pass_on(
+    ledger: &Ledger,
+    source: &Ledger,
+    end_seq: u64,
+    to: &Destination,
+    is_due: &dyn Fn(&OldestLocal) -> Result<bool>,
+) -> Result<(u64, u64)> {
+    let sending = Sending {
+        to,
+        creates: true,
+        awaits_erasures: false,
+        renews_keys: true,
+        cancel: &|| Ok(()),
+    };
+    let mut bytes = 0;
+    while ledger.position().end_seq < end_seq {
+        // This ends after one block.
+        bytes += ledger.copy_blocks(source, ledger.position().end_seq + 1)?;
+        if let Some(oldest) = ledger.oldest_local()?
+            && is_due(&oldest)?
+        {
+            ledger.sync()?;
+            ledger.send_segment(oldest.number, &sending)?;
+        }
+    }
+    Ok((bytes, ledger.archived_end()?))
+}
+
+/// Prepares a folder for a copy. `check` accepts or refuses it by its restart point. It runs twice:
+/// first without changing the folder, then under the folder's lock. A folder without a restart
+/// point must contain no foreign files.
+pub(crate) fn take_folder<T>(
+    vfs: &dyn Vfs,
+    dir: &Path,
+    check: impl Fn(Option<(CollectionId, RestartPoint)>) -> Result<T>,
+) -> Result<(Box<dyn VfsLock>, T)> {
+    check_folder(vfs, dir, &check)?;
+    let lock = take_lock(vfs, dir, true)?;
+    let found = check_folder(vfs, dir, &check)?;
+    make_folders(vfs, dir, &FOLDERS)?;
+    Ok((lock, found))
+}
+
+/// The check of [`take_folder`]. It changes nothing.
+pub(crate) fn check_folder<T>(
+    vfs: &dyn Vfs,
+    dir: &Path,
+    check: impl Fn(Option<(CollectionId, RestartPoint)>) -> Result<T>,
+) -> Result<T> {
+    let found = RestartPoint::load(vfs, dir, SHARD)?;
+    if found.is_none() {
+        refuse_others(vfs, dir)?;
+    }
+    check(found)
+}
+
+/// Refuses a folder that contains anything except what an interrupted creation leaves, or what a new file system has.
+fn refuse_others(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
+    let entries = list_found(vfs, dir)?;
+    let own = |name: &str| {
+        ["LOCK", SETTINGS_FILE, "lost+found"].contains(&name)
+            || FOLDERS.contains(&name)
+            || name.starts_with(KEY_FILES[0])
+    };
+    match entries.iter().find(|entry| !own(&entry.name)) {
+        Some(other) => Err(Error::invalid(format!(
+            "{} is not empty: it contains {}; name a new folder",
+            dir.display(),
+            other.name
+        ))),
+        None => refuse_remains(vfs, dir),
+    }
+}

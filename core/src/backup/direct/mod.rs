@@ -1,0 +1,104 @@
+//! A direct backup: the leader of each group sends its blocks to a bucket, and no machine keeps a copy.
+//!
+//! ```text
+//!   cut ──▶ the catalog drops outdated pieces ──▶ the leaders fill its gaps ──▶ state, catalog ──▶ the caller stores the head
+//!    ▲                                                     │
+//!    └── a document was erased, or a collection has moved ─┘
+//! ```
+//!
+//! | term | meaning |
+//! |---|---|
+//! | piece | an object with some whole blocks of one log, or with a reference to them. Leaves are the same on each replica and in each group |
+//! | state | an object that names the end of each log at one cut |
+//! | catalog | an object that names all pieces and states |
+//! | head | the name of the catalog, and the key of all objects |
+//!
+//! Objects never change. So a run has no effect until its caller stores the new head, and deletes the objects that are not used
+//! any more. `blockdb_storage::backup` does this. `docs/internals/format/buckets.md` has the bytes.
+
+pub(crate) mod catalog;
+mod fetch;
+pub(crate) mod objects;
+mod outdated;
+pub(crate) mod part;
+pub(crate) mod run;
+mod salvage;
+mod scrub;
+
+use std::collections::{BTreeMap, HashMap};
+use std::fmt::Debug;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::archive::Place;
+use crate::backup::BackupReport;
+use crate::backup::keep::Keep;
+use crate::disk::encryption::WrappedKey;
+use crate::error::Result;
+use objects::StoredObject;
+
+/// The place of a direct backup. All methods block. `unavailable` means that they may succeed later.
+pub trait Bucket: Debug {
+    /// The address with which other nodes open it.
+    fn address(&self) -> &str;
+
+    /// The head of the newest backup. Fails with `not_found` if the place has no backup.
+    fn head(&self) -> Result<Head>;
+
+    /// The content of each of these objects. `None` for one that does not exist.
+    fn get(&self, names: &[&str]) -> Result<Vec<Option<Bytes>>>;
+
+    /// Stores objects by their names, and reads them back.
+    fn put(&self, objects: Vec<(String, Bytes)>) -> Result<()>;
+
+    /// Lets the service copy the object `from` of the archive in `source` to `to`. Returns false if it cannot.
+    fn copy(&self, _source: &Place, _from: &str, _to: &str) -> Result<bool> {
+        Ok(false)
+    }
+
+    /// Waits before a request is repeated.
+    fn pause(&self, time: Duration);
+}
+
+/// The beginning of a backup, from which a reader finds all objects.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Head {
+    pub(super) catalog: StoredObject,
+    /// `None` if the objects are not encrypted.
+    key: Option<WrappedKey>,
+}
+
+/// One attempt to make the next backup.
+pub struct Attempt<'a> {
+    /// Where to store it.
+    pub bucket: &'a dyn Bucket,
+    /// The beginning of the names of new objects.
+    pub prefix: &'a str,
+    /// The objects in the bucket, with their lengths. The caller leaves out damaged ones, so that they are sent again.
+    pub held: &'a HashMap<String, u64>,
+    /// The last backup, or the progress of an interrupted attempt that has left out the same groups.
+    pub base: Option<&'a Head>,
+    /// The earlier states to keep.
+    pub keep: &'a Keep,
+    /// The groups to leave out.
+    pub without: &'a [u32],
+    /// Stores a head from which the next attempt can continue. It is not a backup.
+    pub note_progress: &'a dyn Fn(Head) -> Result<()>,
+}
+
+/// A backup whose objects are stored.
+#[derive(Clone, Debug)]
+pub struct Sent {
+    /// Its head.
+    pub head: Head,
+    /// All its objects, with their lengths.
+    pub objects: BTreeMap<String, u64>,
+    /// Whether some of them are copies of objects of the archive, which earlier versions cannot read.
+    pub has_archived: bool,
+    /// The time of its newest state, in microseconds since the epoch.
+    pub time_us: i64,
+    /// Its content, and the amount that this attempt has sent.
+    pub report: BackupReport,
+}

@@ -1,0 +1,89 @@
+//! Removes documents from the pieces of a backup without the database. Usually a leader sends such a piece again. If its ledger or its
+//! archive has lost these leaves, the backup has their last copy, and must neither drop it nor keep the erased documents.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use bytes::Bytes;
+
+use super::Bucket;
+use super::catalog::{Form, Piece, SentLog};
+use super::objects::{Packer, Unpacker};
+use crate::backup::copy::Copy;
+use crate::collection::CollectionId;
+use crate::disk::damage::unless_corrupt;
+use crate::error::Result;
+use crate::host::{Host, supervision};
+use crate::ledger::LedgerPosition;
+use crate::proof::Positions;
+use crate::shard::placement::carried::CarriedLeaf;
+
+/// The pieces of the last backup, and what was erased since.
+#[derive(Debug)]
+pub(super) struct Outdated<'a> {
+    /// It has their key.
+    pub unpacker: Unpacker<'a>,
+    pub logs: BTreeMap<CollectionId, SentLog>,
+    pub erased: BTreeMap<CollectionId, Positions>,
+}
+
+/// The leaves in a piece of the log `id`, whose `content` was received. It must not be a reference.
+pub(super) fn leaves_of(
+    host: &Host,
+    unpacker: &Unpacker<'_>,
+    id: CollectionId,
+    piece: &Piece,
+    content: Option<Bytes>,
+) -> Result<Vec<CarriedLeaf>> {
+    let Form::Archived(sha256, key) = &piece.form else {
+        return unpacker.unpack(&piece.object, content);
+    };
+    let bytes = unpacker.check(&piece.object, sha256, content)?;
+    // This ledger has no files. It only knows how to hash the leaves of this log.
+    let ledger = Copy::new(host, Path::new(""), 0).ledger(id, LedgerPosition::default());
+    let stored = ledger.leaves_of_object(&bytes, &unpacker.path(&piece.object), key.as_ref())?;
+    stored.iter().map(|leaf| CarriedLeaf::of(id, leaf)).collect()
+}
+
+impl Outdated<'_> {
+    /// Fills the gaps of `logs` with its sound pieces, without the erased documents. Returns whether it has added one.
+    pub fn fill(
+        &self,
+        host: &Host,
+        bucket: &dyn Bucket,
+        packer: &Packer,
+        logs: &mut BTreeMap<CollectionId, SentLog>,
+    ) -> Result<bool> {
+        let mut has_added = false;
+        for (id, old) in &self.logs {
+            let Some(log) = logs.get_mut(id) else { continue };
+            let erased = if log.original.is_purged() {
+                Positions::all()
+            } else {
+                self.erased.get(id).cloned().unwrap_or_default()
+            };
+            let gaps = log.gaps();
+            for (first_seq, piece) in &old.pieces {
+                if piece.is_reference()
+                    || !gaps.iter().any(|gap| gap.start <= *first_seq && piece.end_seq <= gap.end)
+                {
+                    continue;
+                }
+                supervision::check_rights()?;
+                let content = bucket.get(&[&piece.object.name])?.pop().flatten();
+                let leaves = leaves_of(host, &self.unpacker, *id, piece, content);
+                // After damage the gap stays, and its leader reports it.
+                let Some(mut leaves) = unless_corrupt(leaves)? else { continue };
+                for (seq, leaf) in (*first_seq..).zip(&mut leaves) {
+                    leaf.opening.take_if(|_| erased.contains(seq));
+                }
+                let (object, content) = packer.pack(&*host.random, &leaves);
+                bucket.put(vec![(object.name.clone(), content)])?;
+                log.pieces
+                    .insert(*first_seq, Piece { form: Form::Leaves, object, ..piece.clone() });
+                has_added = true;
+            }
+        }
+        Ok(has_added)
+    }
+}

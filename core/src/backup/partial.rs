@@ -1,0 +1,91 @@
+//! Partial backups: states without the collections of some groups. They are made while these groups are lost.
+//!
+//! The backup keeps the earlier blocks of these collections for its complete states. A restore uses a partial state only with the
+//! consent of its caller.
+
+use std::path::Path;
+
+use crate::backup::BackupManager;
+use crate::database::Options;
+use crate::document::Timestamp;
+use crate::error::{Code, Error, Result};
+use crate::shard::restart_point::{Partial, RestartPoint};
+
+/// The most collections that a message names.
+const NAMES_MAX: usize = 20;
+
+/// Names groups in a message, as "group 1 and group 2".
+pub fn group_names(groups: &[u32]) -> String {
+    let names: Vec<String> = groups.iter().map(|group| format!("group {group}")).collect();
+    names.join(" and ")
+}
+
+/// Names what a partial state lacks.
+pub(super) fn lacking(partial: &Partial) -> String {
+    let groups = group_names(&partial.groups);
+    let names = &partial.names;
+    match names.len() {
+        0 => groups,
+        1..=NAMES_MAX => format!("{groups} with the collections {}", names.join(", ")),
+        count => {
+            format!("{groups} with {count} collections: {}, ...", names[..NAMES_MAX].join(", "))
+        }
+    }
+}
+
+/// The error for a group that a backup cannot leave out.
+pub(crate) fn not_further(group: u32) -> Error {
+    Error::invalid(format!(
+        "a backup cannot leave out group {group}, because it is not a shard of this database; remove it from \
+         backup.without_groups"
+    ))
+}
+
+impl Options {
+    /// Lets a restore use a partial state, which lacks the collections of some groups (default no).
+    pub fn accept_partial(mut self, accepts: bool) -> Self {
+        self.accepts_partial = accepts;
+        self
+    }
+
+    /// Refuses the state of `time_us` if it is partial, unless these options accept this. `complete_us` is the time of the last
+    /// complete state before it.
+    pub(super) fn check_partial(
+        &self,
+        partial: Option<&Partial>,
+        time_us: i64,
+        complete_us: Option<i64>,
+    ) -> Result<()> {
+        let Some(partial) = partial.filter(|_| !self.accepts_partial) else { return Ok(()) };
+        let complete = complete_us.map_or(String::new(), |complete_us| {
+            format!(
+                ", or the last complete state with --at {}",
+                Timestamp::from_micros(complete_us)
+            )
+        });
+        let detail = format!(
+            "the state of {} in the backup is partial: it lacks {}. Restore it with `blockdb restore --partial`{complete}",
+            Timestamp::from_micros(time_us),
+            lacking(partial)
+        );
+        Err(Error::new(Code::PreconditionFailed, detail))
+    }
+}
+
+impl BackupManager<'_> {
+    /// The groups that the newest state of the backup in `dir` lacks.
+    pub fn missing_groups(&self, dir: &Path) -> Result<Vec<u32>> {
+        Ok(self.newest(dir)?.partial.map(|partial| partial.groups).unwrap_or_default())
+    }
+}
+
+/// Removes the collections from a state that only earlier ones have.
+pub(super) fn without_earlier(mut state: RestartPoint) -> RestartPoint {
+    let Some(Partial { earlier, .. }) = &state.partial else { return state };
+    for id in earlier {
+        state.collections.remove(id);
+        state.signed.remove(id);
+    }
+    state.described.retain(|descriptor| state.collections.contains_key(&descriptor.id));
+    state
+}

@@ -1,0 +1,150 @@
+//! Decides whether a backup folder copies archived segments or refers to them, and brings its references up to date.
+//!
+//! A backup with copies can be restored alone. One with references needs the archive, so each run checks its objects.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use super::BackupReport;
+use super::copy::Copy;
+use crate::archive::Archive;
+use crate::collection::CollectionId;
+use crate::error::{Code, Error, Reason, Result};
+use crate::ledger::ArchivedSource;
+use crate::shard::restart_point::RestartPoint;
+
+/// Copies are known to fit if this much stays free, and a quarter of their length.
+const SPARE_BYTES: u64 = 64 << 20;
+/// One pass for each kind of [`Pass`], and one for a purge that happens meanwhile.
+const PASSES_MAX: usize = 4;
+
+/// The result of [`Copy::align`].
+#[derive(Debug)]
+pub(super) struct Aligned {
+    /// The number of records to which the backup only refers.
+    pub referred: u64,
+    /// Whether blocks were fetched for references.
+    pub has_fetched: bool,
+    /// The first failure. It must not keep erased documents in the backup, so the caller returns it last.
+    pub outcome: Result<()>,
+}
+
+impl Copy {
+    /// Whether the next run of the backup with the restart point `before` has references.
+    pub(super) fn refers(&self, archive: &Archive, before: &RestartPoint) -> Result<bool> {
+        let mut bytes = 0;
+        for (id, end) in before.collections.iter().filter(|(_, end)| end.segment > 1) {
+            bytes += self.ledger(*id, *end).archived()?.map_or(0, |part| part.bytes);
+        }
+        let fits = |free: u64| free >= bytes + bytes / 4 + SPARE_BYTES;
+        Ok(archive.settings().refers(bytes > 0 && !self.free_bytes()?.is_some_and(fits)))
+    }
+
+    /// Stores `next`, and gives its ledgers the references of their `sources`.
+    pub(super) fn align(
+        &self,
+        next: &mut RestartPoint,
+        database_id: CollectionId,
+        sources: &BTreeMap<CollectionId, ArchivedSource<'_>>,
+    ) -> Result<Aligned> {
+        let ledgers = sources.iter().filter_map(|(id, source)| {
+            Some((*id, self.ledger(*id, *next.collections.get(id)?), source))
+        });
+        let ledgers: Vec<_> = ledgers.collect();
+        let mut unfinished = next.clone();
+        for (id, ledger, _) in &ledgers {
+            // Blocks that are fetched may have documents that were erased since.
+            if ledger.referred_records()? > 0 {
+                unfinished.removed.entry(*id).and_modify(|seq| *seq = 0);
+            }
+        }
+        self.store(&unfinished, database_id)?;
+
+        let mut aligned = Aligned { referred: 0, has_fetched: false, outcome: Ok(()) };
+        for (id, ledger, source) in ledgers {
+            let fetched = ledger.align_archive(source).map_err(needs_objects);
+            if !matches!(fetched, Ok(false)) {
+                next.removed.entry(id).and_modify(|seq| *seq = 0);
+            }
+            aligned.has_fetched |= matches!(fetched, Ok(true));
+            aligned.outcome = aligned.outcome.and(fetched.map(drop));
+            // Its blocks were read back when they were copied, but a whole file is easily lost.
+            aligned.outcome = aligned.outcome.and(ledger.check_segments());
+            aligned.referred += ledger.referred_records()?;
+        }
+        if unfinished.removed != next.removed {
+            self.store(next, database_id)?;
+        }
+        Ok(aligned)
+    }
+}
+
+/// What one pass of a backup has achieved.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pass {
+    /// It has stored the new state.
+    Complete,
+    /// It has stored the state, and fetched blocks for references. They may lack documents that were erased after this state.
+    Fetched,
+    /// It has stored no state, because it has deleted the damaged copy of a purged log.
+    Unfinished,
+}
+
+impl Pass {
+    pub(super) fn stored(has_fetched: bool) -> Pass {
+        if has_fetched { Pass::Fetched } else { Pass::Complete }
+    }
+}
+
+/// Runs `pass`, which makes a backup, until it is complete.
+pub(crate) fn in_passes(pass: impl Fn() -> Result<(BackupReport, Pass)>) -> Result<BackupReport> {
+    let mut blocks = 0;
+    let mut bytes = 0;
+    for _ in 0..PASSES_MAX {
+        let (report, achieved) = pass()?;
+        (blocks, bytes) = (blocks + report.blocks, bytes + report.bytes);
+        if achieved == Pass::Complete {
+            return Ok(BackupReport { blocks, bytes, ..report });
+        }
+    }
+    let detail = format!(
+        "the backup is not complete after {PASSES_MAX} passes, because its files change or get damaged; check its disk, and try again"
+    );
+    Err(Error::new(Code::Unavailable, detail))
+}
+
+/// Explains why an object matters to a backup.
+pub(super) fn needs_objects(error: Error) -> Error {
+    let is_object = |(path, _): (&Path, _)| crate::archive::is_object(path);
+    match error.code() == Code::Corrupt && error.place().is_some_and(is_object) {
+        true => error.note(
+            "the backup needs this object, and keeps the copies that it has; if the database does not use it any more, back up to a new destination",
+        ),
+        false if error.reason() == Some(Reason::ArchiveUnavailable) => {
+            error.note("the backup refers to this archive; if it is gone for good, back up to a new destination")
+        }
+        false => error,
+    }
+}
+
+#[cfg(test)]
+#[cfg(not(explored))]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[test]
+    fn only_a_complete_pass_is_a_success() {
+        let run = |passes: &[Pass]| {
+            let done = Cell::new(0);
+            in_passes(|| {
+                let achieved = passes[done.replace(done.get() + 1).min(passes.len() - 1)];
+                Ok((BackupReport { blocks: 1, ..BackupReport::default() }, achieved))
+            })
+        };
+        assert_eq!(run(&[Pass::Complete]).unwrap().blocks, 1);
+        assert_eq!(run(&[Pass::Unfinished, Pass::Fetched, Pass::Complete]).unwrap().blocks, 3);
+        assert_eq!(run(&[Pass::Fetched, Pass::Unfinished]).unwrap_err().code(), Code::Unavailable);
+    }
+}

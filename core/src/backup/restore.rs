@@ -1,0 +1,378 @@
+//! Restore: creates a new database from a backup, in its newest state or at an earlier moment. Single
+//! collections can be restored up to an earlier block.
+//!
+//! The ledgers are copied in the same way as for a backup. Then the restart point marks the copy as
+//! complete and stores the new incarnation of its logs. The following open builds tables and
+//! indexes, continues each log under its new origin, and removes the mark. A partial copy
+//! cannot be opened, and the restore can be repeated in its folder. An open for writing accepts a
+//! complete copy, but does not log the postponed erasures of a file. So messages advise to delete the
+//! folder of an interrupted restore, which is right at every step.
+
+mod account;
+mod ledgers;
+mod losses;
+mod moment;
+mod one;
+mod revocations;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use self::ledgers::{check_name, check_new};
+pub(crate) use self::revocations::{PROTECTIONS_KEY, TOKEN_PREFIX};
+use crate::backup::copy::{Copy, check_folder};
+use crate::backup::original::Original;
+use crate::backup::{partial, states};
+use crate::collection::{CollectionId, Descriptor};
+use crate::database::Options;
+use crate::database::recovery::SHARD;
+use crate::disk::Vfs;
+use crate::disk::encryption::folder::id_in;
+use crate::document::{Document, Timestamp};
+use crate::erasure::file::AppliedErasures;
+use crate::error::{Code, Error, Reason, Result};
+use crate::ledger::{Ledger, Slot, StoredLeaf};
+use crate::proof::{Erasure, LeafKind, Positions};
+use crate::shard::restart_point::{Copied, RestartPoint};
+use crate::shard::state::directory::Awaited;
+
+/// The result of a restore.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreReport {
+    /// The time of the restored state, RFC 3339.
+    #[serde(default)]
+    pub time: String,
+    /// The live collections, sorted by name.
+    pub collections: Vec<RestoredCollection>,
+    /// The effect of [`Options::apply_erasures`]. `None` without a file of erasures.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub erasures: Option<AppliedErasures>,
+    /// The groups, collections and documents that the state lacks, after [`Options::accept_partial`]. `None` if it is complete.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lacks: Option<String>,
+    /// Sentences about what the backup knows of the time after the restored state: what is left out, and what was erased, purged
+    /// or revoked since.
+    #[serde(default)]
+    pub since: Vec<String>,
+    /// The backup that `blockdb_storage::restore` has read. It can be the successor of the given one.
+    #[serde(skip)]
+    pub source: Option<PathBuf>,
+    /// Whether the backup has later leaves. The restored database cannot continue it then.
+    #[serde(skip)]
+    pub is_earlier: bool,
+    /// Whether a collection is so large that the original can have objects of it in an archive. Erasures here do not reach them.
+    #[serde(skip)]
+    pub can_have_objects: bool,
+}
+
+/// A state in a backup folder.
+pub(super) struct StoredState<'a> {
+    pub dir: &'a Path,
+    pub database_id: CollectionId,
+    /// The restart point of the folder.
+    pub whole: RestartPoint,
+    /// The state. Of its positions, only the number of leaves is used.
+    pub promised: RestartPoint,
+    /// The collections of the state that other groups restore.
+    pub elsewhere: Vec<Original>,
+    /// The logs that the folder has only up to a lost part, with its error.
+    pub shortened: BTreeMap<CollectionId, Error>,
+}
+
+/// What a restore creates.
+pub(super) enum Scope {
+    /// A database with one group.
+    Whole,
+    /// Group 0 of a cluster that awaits its other groups. Each of them gets this value with its own number.
+    Root(Awaited),
+    /// One of these groups, with the incarnation of its group 0. It gets a new system collection.
+    #[cfg_attr(not(all(feature = "cluster", feature = "client")), allow(dead_code))]
+    Group { incarnation: u64 },
+}
+
+/// One collection as it was restored.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoredCollection {
+    /// Its name.
+    pub name: String,
+    /// Records that can be read, all revisions. Erased ones do not count.
+    pub records: u64,
+    /// Blocks.
+    pub blocks: u64,
+    /// Leaves, block headers included.
+    pub leaves: u64,
+    /// The Merkle root over the leaves, hexadecimal. It equals the root in the backup, unless the restore ends within a block.
+    pub root: String,
+}
+
+/// Creates a database in the new folder `dir` from the backup in `backup`. `blocks` names
+/// collections with the last block to restore; others are restored completely.
+///
+/// Every block is hashed again and compared with the backup. The new database has the same records
+/// and proofs, but its logs have new origins. Clients that have seen a new origin refuse the old
+/// database from then on. Checkpoints that the old database signed after the backup are not
+/// contradicted.
+///
+/// - `not_found`: there is no backup in `backup`; `collection_not_found`: it has no collection of
+///   that name;
+/// - `invalid_argument`: `dir` is not empty, or the collection has no such block;
+/// - `corrupt`: the backup is damaged; the error names the place. If it says so, `dir` has a database with all that is intact;
+/// - `precondition_failed`: the backup refers to an archive from which documents were erased since. `dir` has the database without them.
+///
+/// ```
+/// # let dir = tempfile::tempdir().unwrap();
+/// # let (data, copy, again) = (dir.path().join("a"), dir.path().join("b"), dir.path().join("c"));
+/// use blockdb::{Db, doc};
+/// let db = Db::open(&data)?;
+/// db.create_collection("events", Default::default())?.insert(("e-1", doc! {}))?;
+/// db.backup(&copy)?;
+/// blockdb::restore(&copy, &again, &[])?;
+/// assert_eq!(Db::open(&again)?.collection("events").count()?, 1);
+/// # Ok::<(), blockdb::Error>(())
+/// ```
+pub fn restore(
+    backup: impl AsRef<Path>,
+    dir: impl AsRef<Path>,
+    blocks: &[(&str, u64)],
+) -> Result<RestoreReport> {
+    Options::new().restore(backup, dir, blocks)
+}
+
+/// Restores the whole database as it was at `time`. See [`Options::restore_at`].
+///
+/// ```
+/// # let dir = tempfile::tempdir().unwrap();
+/// # let (copy, again) = (dir.path().join("a"), dir.path().join("b"));
+/// use blockdb::{Db, doc};
+/// let db = Db::open(":memory:")?;
+/// let events = db.create_collection("events", Default::default())?;
+/// let good = events.insert(("e-1", doc! {}))?;
+/// events.insert(("a mistake", doc! {}))?;
+/// db.backup(&copy)?;
+/// blockdb::restore_at(&copy, &again, good.timestamp)?;
+/// assert_eq!(Db::open(&again)?.collection("events").count()?, 1);
+/// # Ok::<(), blockdb::Error>(())
+/// ```
+pub fn restore_at(
+    backup: impl AsRef<Path>,
+    dir: impl AsRef<Path>,
+    time: Timestamp,
+) -> Result<RestoreReport> {
+    Options::new().restore_at(backup, dir, time)
+}
+
+impl Options {
+    /// Lets a restore erase the records again that a file of erasures lists. `file` is the text that
+    /// [`Db::erasures`](crate::Db::erasures) has returned. The report says what was not applied.
+    pub fn apply_erasures(mut self, file: Option<&str>) -> Self {
+        self.erasures = file.map(Into::into);
+        self
+    }
+
+    /// [`restore`] with these options. The new logs are signed if the signing keys are available.
+    pub fn restore(
+        &self,
+        backup: impl AsRef<Path>,
+        dir: impl AsRef<Path>,
+        blocks: &[(&str, u64)],
+    ) -> Result<RestoreReport> {
+        self.restore_state(backup.as_ref(), dir.as_ref(), blocks, None)
+    }
+
+    /// Restores all transactions in the backup that were committed until `time`. A cluster with several groups is restored as the
+    /// last backup until then found it, and [`Options::backup_times`] returns these states.
+    ///
+    /// What was erased, purged or revoked since stays so. Later legal holds and longer retention periods stay in force too.
+    /// [`RestoreReport::since`] names all this. The errors are those of
+    /// [`restore`]; `not_found` if the database did not exist at `time`, or if such a cluster has no state until then.
+    pub fn restore_at(
+        &self,
+        backup: impl AsRef<Path>,
+        dir: impl AsRef<Path>,
+        time: Timestamp,
+    ) -> Result<RestoreReport> {
+        self.restore_state(backup.as_ref(), dir.as_ref(), &[], Some(time))
+    }
+
+    /// [`Options::restore_at`] if there is a time, and otherwise [`Options::restore`]. Language bindings have one call for
+    /// both.
+    #[doc(hidden)]
+    pub fn restore_given(
+        &self,
+        backup: impl AsRef<Path>,
+        dir: impl AsRef<Path>,
+        blocks: &[(&str, u64)],
+        time: Option<Timestamp>,
+    ) -> Result<RestoreReport> {
+        check_choice(blocks, time)?;
+        self.restore_state(backup.as_ref(), dir.as_ref(), blocks, time)
+    }
+
+    /// The checks of [`Options::restore_given`] that need no backup, for callers that must fetch it first. It changes
+    /// nothing.
+    #[doc(hidden)]
+    pub fn check_restore(
+        &self,
+        dir: &Path,
+        blocks: &[(&str, u64)],
+        time: Option<Timestamp>,
+    ) -> Result<()> {
+        check_choice(blocks, time)?;
+        if self.restored_nodes.is_some_and(|nodes| nodes == 0 || !blocks.is_empty()) {
+            return Err(Error::invalid(
+                "a restore that keeps the groups needs at least one node, and cannot end at earlier blocks",
+            ));
+        }
+        check_name(dir)?;
+        check_folder(&*self.host.vfs, dir, |found| check_new(found, dir))
+    }
+
+    /// Refuses [`Options::keep_groups`] for `backup`, which is a backup folder or has the files of one.
+    #[doc(hidden)]
+    pub fn check_one_group(&self, backup: &Path) -> Result<()> {
+        match self.restored_nodes {
+            None => Ok(()),
+            Some(_) => Err(Error::invalid(format!(
+                "the backup in {} can only be restored as one group; --nodes needs a backup that was sent to a bucket without \
+                 backup.copy",
+                backup.display()
+            ))),
+        }
+    }
+
+    fn restore_state(
+        &self,
+        backup: &Path,
+        dir: &Path,
+        blocks: &[(&str, u64)],
+        time: Option<Timestamp>,
+    ) -> Result<RestoreReport> {
+        self.check_one_group(backup)?;
+        let vfs = &*self.host.vfs;
+        let (database_id, whole) =
+            load_backup(vfs, backup).map_err(|error| explain_encrypted(vfs, backup, error))?;
+        let mut source = StoredState {
+            dir: backup,
+            database_id,
+            promised: whole.clone(),
+            whole,
+            elsewhere: Vec::new(),
+            shortened: BTreeMap::new(),
+        };
+        if let Some(time) = time.filter(|time| time.micros() < source.whole.last_time_us) {
+            // A monitor names a stored state by its time. Its logs end at different moments.
+            let moment = match self.backup_times(backup)?.contains(&time) {
+                true => None,
+                false => source.at_moment(self, dir, time)?,
+            };
+            source.promised = match moment {
+                Some(moment) => moment,
+                None => states::at(vfs, backup, database_id, &source.whole, time)?,
+            };
+        }
+        source.promised = partial::without_earlier(source.promised);
+        let promised = &source.promised;
+        if let Some(partial) = &promised.partial {
+            let time_us = promised.last_time_us;
+            self.check_partial(
+                Some(partial),
+                time_us,
+                states::complete_until(vfs, backup, time_us)?,
+            )?;
+        }
+        let state_us = promised.last_time_us;
+        Ok(self.restore_source(source, dir, blocks, &Scope::Whole)?.with_gap(state_us, time))
+    }
+
+    /// Whether `error` means that a part of the backup is lost, so that a restore continues without it.
+    fn is_loss(&self, error: &Error) -> bool {
+        error.code() == Code::Corrupt
+            || self.accepts_partial && error.reason() == Some(Reason::ArchiveUnavailable)
+    }
+
+    /// The ledgers in the folder `backup`, with the archive of the new database in `dir`.
+    fn ledgers_of(&self, backup: &Path, dir: &Path) -> Result<Copy> {
+        let ledgers = Copy::new(&self.host, backup, self.tuning.ledger_segment_bytes);
+        Ok(ledgers.with_archive(&self.archive_of(dir)?))
+    }
+}
+
+pub(crate) fn load_backup(vfs: &dyn Vfs, dir: &Path) -> Result<(CollectionId, RestartPoint)> {
+    match RestartPoint::load(vfs, dir, SHARD)? {
+        Some((_, point))
+            if point.copied == Some(Copied::Backup) && point.collections.is_empty() =>
+        {
+            let detail = format!(
+                "there is no backup in {}, because the first one is not complete; run it again",
+                dir.display()
+            );
+            Err(Error::new(Code::NotFound, detail))
+        }
+        Some((id, point)) if point.copied == Some(Copied::Backup) => Ok((id, point)),
+        Some(_) => Err(Error::invalid(format!("{} is a database, not a backup", dir.display()))),
+        None => {
+            let detail = format!("there is no backup in {}", dir.display());
+            Err(Error::new(Code::NotFound, detail))
+        }
+    }
+}
+
+/// Replaces the error for an encrypted file. Its advice is for `open`, which has other options.
+pub(super) fn explain_encrypted(vfs: &dyn Vfs, backup: &Path, error: Error) -> Error {
+    let lacks_key = error.code() == Code::InvalidArgument && vfs.encryption().is_none();
+    if !lacks_key || !matches!(id_in(vfs, backup), Ok(Some(_))) {
+        return error;
+    }
+    Error::invalid(format!(
+        "the backup in {} is encrypted; name the recovery folder with --recovery, or set the environment variable \
+         BLOCKDB_MASTER_KEY to its master key, or to the path of a file with this key",
+        backup.display()
+    ))
+}
+
+/// Refuses a time together with blocks.
+fn check_choice(blocks: &[(&str, u64)], time: Option<Timestamp>) -> Result<()> {
+    match time.is_some() && !blocks.is_empty() {
+        true => Err(Error::invalid("at and blocks are both given; use only one of them")),
+        false => Ok(()),
+    }
+}
+
+/// The newest descriptor of each collection, read from the leaves of the system collection before
+/// `end_seq`.
+pub(crate) fn descriptors(
+    system: &Ledger,
+    end_seq: u64,
+) -> Result<BTreeMap<CollectionId, Descriptor>> {
+    let mut newest = BTreeMap::new();
+    for leaf in system.iter(0, true) {
+        let leaf = leaf?;
+        if leaf.seq >= end_seq {
+            break;
+        }
+        if let (Some(key), Slot::Live { body, .. }) = (&leaf.key, leaf.slot)
+            && Descriptor::is_key(key)
+        {
+            let descriptor = Descriptor::from_document(&Document::from_canonical(body)?)?;
+            newest.insert(descriptor.id, descriptor);
+        }
+    }
+    Ok(newest)
+}
+
+/// The records that the leaves from `first_seq` on erase.
+pub(crate) fn erasures_from(ledger: &Ledger, first_seq: u64) -> Result<Positions> {
+    let mut erased = Positions::default();
+    for leaf in ledger.iter(first_seq, false).for_hashing() {
+        let leaf = leaf?;
+        if leaf.kind == LeafKind::Erasure
+            && let Some(StoredLeaf { slot: Slot::Live { body, .. }, .. }) = ledger.read(leaf.seq)?
+        {
+            let erasure = Erasure::from_document(&Document::from_canonical(body)?, leaf.seq)?;
+            erased.add(&erasure.positions);
+        }
+    }
+    Ok(erased)
+}

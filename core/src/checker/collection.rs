@@ -1,0 +1,293 @@
+//! Verifies one collection of a server: its signed log, the caller's checkpoints, the missing documents, and the caller's answer.
+
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::{Checker, SERVER, SignedLog, interrupted};
+use crate::api::trust::omissions::refuse_withheld;
+use crate::backup::mirror::stored;
+use crate::document::Timestamp;
+use crate::error::{Code, Reason, Result, Storage};
+use crate::host::parallel::Workers;
+use crate::ledger::{Ledger, LedgerOptions, LedgerPosition};
+use crate::lsm::BlockCache;
+use crate::maps::Expected;
+use crate::proof::assessment::removals::max_days_of;
+use crate::proof::{LeafKind, LogName, Removals, Standing, verify_consistency};
+use crate::text::hex;
+use crate::verify::claims::Held;
+use crate::verify::judge::Tally;
+use crate::verify::maps::{AuditedLog, MapCheck};
+use crate::verify::scratch::in_scratch;
+use crate::verify::{ErasedBy, Fault, VerifiedCollection, VerifyReport};
+
+/// The number of further checkpoints that are requested before a missing document counts as withheld. A record can be erased while
+/// the log is read, and in a cluster the node that signs can apply that a moment later.
+const CHECKPOINTS_MAX: usize = 3;
+/// The cache of the temporary ledger of an audit.
+const CACHE_BYTES: u64 = 4 << 20;
+
+impl Checker<'_> {
+    /// Verifies a log, of whose last leaves `new` is the tally. Calls `progress` with the number of leaves that were read.
+    pub(super) fn collection(
+        &self,
+        log: &SignedLog,
+        new: Tally,
+        report: &mut VerifyReport,
+        progress: &dyn Fn(u64),
+    ) -> Result<Tally> {
+        let name = &*log.name;
+        let signed = log.checkpoint();
+        let mut continued = Vec::new();
+        for held in self.held.iter().filter(|it| it.collection() == name) {
+            if self.compare(held, log, report)? {
+                continued.push(held);
+            }
+        }
+        let new_count = new.seqs.end - new.seqs.start;
+        let new_seq = signed.size - new_count;
+        let first_seq = self.first_seq(name, report)?.min(new_seq);
+        let proceed = |read: u64| {
+            progress((first_seq + new_count + read).min(signed.size));
+            if self.options.stopped() { Err(interrupted()) } else { Ok(()) }
+        };
+        let tally = match continued.iter().find_map(|it| it.answer.as_ref()) {
+            Some(answer) if first_seq == 0 => {
+                self.audit(log, signed.size, answer, report, &proceed)?
+            }
+            answer => {
+                if answer.is_some() {
+                    let what = "the answer given, because an audit needs the whole log";
+                    report.note_not_compared(name, what.to_owned(), false);
+                }
+                let threads = match self.options.threads {
+                    0 => Workers::of(&self.host).count(),
+                    threads => threads,
+                };
+                let mut tally =
+                    log.read_in_parts(first_seq..new_seq, (&self.host, threads), &proceed)?;
+                tally.append(new);
+                self.explain(log, signed.size, &mut tally).map(|()| tally)?
+            }
+        };
+
+        let now_us = self.host.clock.wall_us();
+        if self.options.verifier_keys.is_none() {
+            tally.assess_writer(name, &mut report.assessment);
+        }
+        tally.assess_times(name, Some(now_us), &mut report.assessment);
+        if let Some(keys) = &self.options.verifier_keys {
+            tally.assess_rules(
+                &signed.origin,
+                keys,
+                &|seqs, visit| log.leaves(seqs, visit),
+                now_us,
+                &mut report.assessment,
+            )?;
+        }
+        let mut removals = Removals::default();
+        let receipt_seq = continued.iter().find_map(|it| Some(it.leaf.as_ref()?.0));
+        let mut max_days = None;
+        for act in &tally.acts {
+            if act.kind != LeafKind::Erasure {
+                max_days =
+                    act.body.as_ref().and_then(|body| max_days_of(act.kind, body)).or(max_days);
+                continue;
+            }
+            let erasure = &act.erasure()?;
+            let mut read = Ok(());
+            removals.add_erasure(erasure, (act.time_us, act.actor.as_deref()), max_days, |seq| {
+                let mut time_us = None;
+                let tally = log.read(seq..seq.saturating_add(1), &mut |leaves| {
+                    time_us = leaves.first().map(|(leaf, _)| leaf.time_us).or(time_us);
+                    Ok(())
+                });
+                read = tally.map(drop);
+                time_us
+            });
+            read?;
+            if receipt_seq.is_some_and(|seq| erasure.positions.contains(seq)) {
+                let time = Timestamp::from_micros(act.time_us).to_string();
+                report.erased_by =
+                    Some(ErasedBy { seq: act.seq, time, reason: erasure.reason.clone() });
+            }
+        }
+        let missing = tally.missing.count();
+        let stated = removals.records();
+        if missing > stated {
+            let text = format!(
+                "{missing} documents of {name:?} are gone, but its erasures count only {stated}"
+            );
+            report.assessment.mention("erasures", Standing::Open, text);
+        }
+        report.collections.push(VerifiedCollection {
+            name: name.to_owned(),
+            status: "live".to_owned(),
+            blocks: tally.blocks,
+            leaves: signed.size,
+            signed_size: Some(signed.size),
+            records: tally.records,
+            bytes: tally.bytes,
+            table_entries: 0,
+            index_entries: 0,
+            root: hex(&signed.root),
+            head: tally.head.map(|hash| hex(&hash)),
+            removals,
+        });
+        Ok(tally)
+    }
+
+    /// Whether `log` continues the checkpoint of `held`. Then it also contains the leaf of a receipt.
+    pub(super) fn compare(
+        &self,
+        held: &Held,
+        log: &SignedLog,
+        report: &mut VerifyReport,
+    ) -> Result<bool> {
+        let signed = log.checkpoint();
+        let name = held.collection();
+        let what = held.what;
+        let kept = &held.checkpoint;
+        if LogName::of(&kept.origin).name != LogName::of(&signed.origin).name {
+            report.faults.push(held.missing());
+            return Ok(false);
+        }
+        if let Some(why) = held.waiver(&signed.origin, &self.keys) {
+            match held.leaf.is_some() || held.answer.is_some() {
+                true => report.note_not_compared(name, why, false),
+                false => held.note_waiver(&why, report),
+            }
+            return Ok(false);
+        }
+        let size = kept.size;
+        let end = signed.size;
+        let contradiction = if size > end {
+            format!(
+                "{what} is of {size} entries, the log has {end}: it was rolled back, or this is an older copy"
+            )
+        } else {
+            let path = if size > 0 && size < end {
+                log.collection().consistency(size, end)?.path
+            } else {
+                Vec::new()
+            };
+            if size == 0 || verify_consistency(size, &kept.root, end, &signed.root, &path).is_ok() {
+                return Ok(true);
+            }
+            format!(
+                "the first {size} entries do not have the root of {what}: history was rewritten since, or it is of another history"
+            )
+        };
+        let other = held.other_history(&signed.origin);
+        let reason = other.as_ref().map(|_| Reason::OtherHistory);
+        report.faults.push(Fault { reason, ..held.fault(other.unwrap_or(contradiction)) });
+        Ok(false)
+    }
+
+    /// The first leaf to read.
+    fn first_seq(&self, name: &str, report: &mut VerifyReport) -> Result<u64> {
+        let Some(block) = self.options.from_block.filter(|block| *block > 0) else { return Ok(0) };
+        let first_seq = self.db.collection(name).block(block)?.first_seq;
+        report
+            .not_checked
+            .push(format!("{name}: the {first_seq} entries before block {block} were not read"));
+        Ok(first_seq)
+    }
+
+    /// Fails unless an erasure in the signed log names each missing document of `tally`, which ends at `end_seq`.
+    fn explain(&self, log: &SignedLog, mut end_seq: u64, tally: &mut Tally) -> Result<()> {
+        let mut missing = tally.missing.clone();
+        missing.remove(&tally.erased()?);
+        for _ in 0..CHECKPOINTS_MAX {
+            if missing.is_empty() {
+                break;
+            }
+            let seqs: Range<u64> =
+                end_seq..SignedLog::request(&log.db, &log.name)?.checkpoint().size;
+            end_seq = end_seq.max(seqs.end);
+            let later = log.read(seqs, &mut |_| {
+                if self.options.stopped() { Err(interrupted()) } else { Ok(()) }
+            })?;
+            missing.remove(&later.erased()?);
+            tally.acts.extend(later.acts);
+        }
+        refuse_withheld(&log.name, &missing)
+    }
+
+    /// Reads the first `size` leaves into a temporary ledger, and audits `answer` on it.
+    fn audit(
+        &self,
+        log: &SignedLog,
+        size: u64,
+        answer: &Expected,
+        report: &mut VerifyReport,
+        proceed: &dyn Fn(u64) -> Result<()>,
+    ) -> Result<Tally> {
+        in_scratch(&self.host, false, |pool, dir| {
+            let mut ledger = None::<Ledger>;
+            let mut block = Vec::new();
+            let mut maps = MapCheck::default();
+            let dir = dir.join("log");
+            pool.vfs().create_dir(&dir).during("create folder", &dir)?;
+            let mut tally = log.read(0..size, &mut |leaves| {
+                for (leaf, opening) in leaves {
+                    if leaf.kind != LeafKind::BlockHeader {
+                        let leaf = stored(
+                            &leaf.to_owned(),
+                            opening.map(|(salt, body)| (*salt, body.clone())),
+                        );
+                        maps.add_leaf(&leaf);
+                        block.push(leaf);
+                        continue;
+                    }
+                    let ledger = ledger.get_or_insert_with(|| {
+                        let cache = Arc::new(BlockCache::new(CACHE_BYTES));
+                        let options = LedgerOptions::default();
+                        Ledger::open(
+                            pool.clone(),
+                            cache,
+                            dir.clone(),
+                            leaf.collection,
+                            options,
+                            LedgerPosition::default(),
+                        )
+                    });
+                    ledger.append_received(&std::mem::take(&mut block), &leaf.to_owned())?;
+                }
+                proceed(leaves.last().map_or(0, |(leaf, _)| leaf.seq + 1))
+            })?;
+            self.explain(log, size, &mut tally)?;
+            let Some(ledger) = ledger.filter(|_| block.is_empty()) else {
+                return Err(crate::Error::new(
+                    Code::IntegrityViolation,
+                    "the signed log does not end with a block",
+                ));
+            };
+            let erased = tally.erased()?;
+            let erasures =
+                tally.acts_of(LeafKind::Erasure).map(|act| Ok((act.seq, act.erasure()?)));
+            let erasures = erasures.collect::<Result<Vec<_>>>()?;
+            let audited = AuditedLog {
+                name: &log.name,
+                file: Path::new(SERVER),
+                ledger: &ledger,
+                runs: None,
+                is_erased: &|seq| erased.contains(seq),
+                is_erased_after: &|end| {
+                    erasures.iter().any(|(seq, it)| *seq >= end && it.positions.meets(0, end))
+                },
+                size: (size, tally.bytes),
+            };
+            let mut faults = Vec::new();
+            maps.finish(
+                (&audited, &self.host, self.options),
+                (Some(answer), true),
+                &mut faults,
+                report,
+            )?;
+            report.faults.extend(faults);
+            Ok(tally)
+        })
+    }
+}

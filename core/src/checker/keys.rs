@@ -1,0 +1,62 @@
+//! The keys that decide in a run, and the caller's files that they have signed.
+
+use super::is_hidden;
+use crate::api::Db;
+use crate::collection::SYSTEM_NAME;
+use crate::database::proofs::keyring::{KeyPair, RECORD_PREFIX};
+use crate::error::Result;
+use crate::proof::{KeyKind, VerifierKey, VerifierKeys};
+use crate::verify::claims::{Claim, Held, retain_own};
+use crate::verify::signatures::KnownKeys;
+use crate::verify::{VerifyOptions, VerifyReport};
+
+/// The caller's keys with their signed successors, or else those that the server names.
+pub fn known(db: &Db, options: &VerifyOptions, report: &mut VerifyReport) -> Result<KnownKeys> {
+    let recorded = VerifierKeys::parse(&db.verifier_key()?)?;
+    let deciding = options.verifier_keys.clone().unwrap_or_else(|| recorded.clone());
+    let is_new = |key: &VerifierKey| {
+        key.kind() == KeyKind::Log
+            && deciding.iter().all(|known| known.public_bytes() != key.public_bytes())
+    };
+    let mut pairs = Vec::new();
+    if recorded.iter().any(is_new) {
+        // These records need no proof, because both keys sign each rotation.
+        let read = db.collection(SYSTEM_NAME).changes(None, None).and_then(|records| {
+            for record in records {
+                let record = record?;
+                if record.key.starts_with(RECORD_PREFIX) && record.revision == 1 {
+                    pairs.push(KeyPair::from_document(&record.document)?);
+                }
+            }
+            Ok(())
+        });
+        match read {
+            Err(error) if is_hidden(&error) => {
+                report
+                    .not_checked
+                    .push(format!("rotations of the signing key: {}", error.detail()));
+            }
+            read => read?,
+        }
+    }
+    let deciding = Some(deciding);
+    let recorded = Some(recorded);
+    let are_pinned = options.verifier_keys.is_some();
+    let mut keys = KnownKeys { pairs, deciding, recorded, are_pinned, unreadable: false };
+    keys.follow_rotations(report)?;
+    Ok(keys)
+}
+
+/// The claims about this database whose signatures are valid. The others are faults in `report`.
+pub fn verified(
+    mut claims: Vec<Claim>,
+    keys: &KnownKeys,
+    report: &mut VerifyReport,
+) -> Result<Vec<Held>> {
+    retain_own(&mut claims, keys, report);
+    let mut held = Vec::new();
+    for claim in claims {
+        held.extend(claim.verify(keys, &mut report.faults)?);
+    }
+    Ok(held)
+}

@@ -1,0 +1,148 @@
+//! Opens the connections of a client: over TCP, or through [`Dial`] if the server has no address, because it is another
+//! process that has a shared folder open.
+
+use std::fmt::Debug;
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::task::spawn_blocking;
+use tonic::codegen::http::Uri;
+use tonic::codegen::{Service, StdError};
+
+use crate::client::transport::Act;
+use crate::client::transport::gathered::Gathered;
+use crate::database::Database;
+use crate::error::{Code, Error, Result};
+
+/// The bytes of a connection.
+pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+
+/// Opens connections to a server.
+pub trait Dial: Debug + Send + Sync {
+    /// Opens a connection. This may take long, so it runs on a thread of a runtime that may block.
+    fn dial(&self) -> Result<Box<dyn Stream>>;
+    /// Opens the files of the server's database read-only.
+    fn open_files(&self) -> Result<Arc<Database>>;
+    /// Releases what the connections needed. No further ones are opened.
+    fn close(&self) -> Result<()>;
+}
+
+/// Opens connections for the HTTP/2 library, which adds TLS.
+#[derive(Clone, Debug)]
+pub(super) enum Dialer {
+    Network(HttpConnector),
+    /// Does not keep the server's [`Dial`] alive, because the library drops this later than the client.
+    Local(Weak<dyn Dial>),
+}
+
+impl Dialer {
+    pub fn of_network(connected_within: Duration) -> Self {
+        let mut connector = HttpConnector::new();
+        connector.enforce_http(false);
+        connector.set_nodelay(true);
+        connector.set_connect_timeout(Some(connected_within));
+        Dialer::Network(connector)
+    }
+}
+
+impl Service<Uri> for Dialer {
+    type Response = TokioIo<Gathered<Box<dyn Stream>, ()>>;
+    type Error = StdError;
+    type Future = Act<Result<Self::Response, StdError>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), StdError>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, address: Uri) -> Self::Future {
+        let dialer = self.clone();
+        Box::pin(async move {
+            let stream: Box<dyn Stream> = match dialer {
+                Dialer::Network(mut connector) => {
+                    Box::new(connector.call(address).await?.into_inner())
+                }
+                Dialer::Local(server) => {
+                    let closed = || Error::new(Code::Closed, "the connection was closed");
+                    spawn_blocking(move || server.upgrade().ok_or_else(closed)?.dial()).await??
+                }
+            };
+            Ok(TokioIo::new(Gathered::new(stream, Arc::new(()))))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU32, Ordering};
+    use std::sync::mpsc::{Sender, channel};
+
+    use blockdb_proto::v1;
+
+    use super::*;
+    use crate::client::routes::Destination;
+    use crate::client::transport::{Repeat, Transport, calling};
+
+    /// A folder whose owner does not answer, except that the third connection finds no database.
+    #[derive(Debug)]
+    struct Folder {
+        dials: AtomicU32,
+        dialled: Sender<()>,
+    }
+
+    impl Dial for Folder {
+        fn dial(&self) -> Result<Box<dyn Stream>> {
+            let _ = self.dialled.send(());
+            Err(match self.dials.fetch_add(1, Ordering::Relaxed) {
+                2 => Error::new(Code::NotFound, "there is no database"),
+                _ => Error::new(Code::Unavailable, "no process answers"),
+            })
+        }
+
+        fn open_files(&self) -> Result<Arc<Database>> {
+            Err(Error::new(Code::NotFound, "there is no database"))
+        }
+
+        fn close(&self) -> Result<()> {
+            Ok(())
+        }
+    }
+
+    fn count(transport: &Arc<Transport>, repeat: Repeat) -> Code {
+        let count = calling!(count, v1::CountRequest::default());
+        transport.ask(transport.deadline(), repeat, Destination::CURRENT, count).unwrap_err().code()
+    }
+
+    #[test]
+    fn a_call_that_was_not_sent_is_repeated_unless_it_belongs_to_a_transaction() {
+        for (repeat, code) in [
+            (Repeat::Safe, Code::NotFound),
+            (Repeat::UntilSent, Code::NotFound),
+            (Repeat::UntilSentWithoutLimit, Code::NotFound),
+            (Repeat::Never, Code::Unavailable),
+        ] {
+            let folder = Folder { dials: AtomicU32::new(0), dialled: channel().0 };
+            let transport = Transport::dialing(Arc::new(folder), Duration::from_secs(60)).unwrap();
+            assert_eq!(count(&Arc::new(transport), repeat), code, "{repeat:?}");
+        }
+    }
+
+    #[test]
+    fn a_call_that_is_repeated_ends_when_its_client_is_closed() {
+        let (dialled, dials) = channel();
+        let folder = Folder { dials: AtomicU32::new(3), dialled };
+        let transport = Transport::dialing(Arc::new(folder), Duration::from_secs(3600)).unwrap();
+        let transport = Arc::new(transport);
+        std::thread::scope(|scope| {
+            let call = scope.spawn(|| count(&transport, Repeat::Safe));
+            dials.recv().unwrap();
+            transport.close().unwrap();
+            assert_eq!(call.join().unwrap(), Code::Closed);
+        });
+    }
+}

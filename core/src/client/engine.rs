@@ -1,0 +1,335 @@
+//! The operations of a database as gRPC calls. After a temporary error, reads are repeated, and writes are
+//! repeated with the same request id. Administrative operations are not repeated.
+
+use std::sync::Arc;
+
+use std::path::Path;
+
+use blockdb_proto::v1;
+
+use crate::api::Db;
+use crate::api::engine::{
+    CollectionInfos, Committed, Engine, Events, Follow, OpenFiles, Records, Session,
+};
+use crate::api::find::{Explain, FindQuery, Page};
+use crate::api::incoming::{BulkRules, Incoming};
+use crate::api::leaves::{Opened, VerifiedLeaves};
+use crate::api::operation::Execution;
+use crate::api::operation_list::{OperationList, OperationResult, OperationResults};
+use crate::api::place::{LogBound, Span};
+use crate::api::range::Keyed;
+use crate::api::record::Record;
+use crate::api::request::RequestId;
+use crate::api::results::BulkResult;
+use crate::api::transaction::CommitInfo;
+use crate::api::trust::Trust;
+use crate::backup::BackupReport;
+use crate::client::client::Remote;
+use crate::client::feed::{Feed, Scope};
+use crate::client::session::RemoteSession;
+use crate::client::stream::resuming::Remainder;
+use crate::client::transport::{Repeat, ask, calling, read};
+use crate::client::{import, parts, perform, verified, wire};
+use crate::collection::CollectionId;
+use crate::document::{Document, Object};
+use crate::error::{Error, Result};
+use crate::host::suspension;
+use crate::shard::read::KeyRange;
+use crate::transaction::TransactionOptions;
+use crate::verify::{VerifyOptions, VerifyReport};
+
+impl Engine for Remote {
+    fn perform(&self, execution: &dyn Execution) -> Result<()> {
+        perform::perform(&self.transport, execution)
+    }
+
+    fn collections(&self, prefix: &str, last: Option<&str>) -> Result<CollectionInfos> {
+        let prefix = prefix.to_owned();
+        let mut infos =
+            self.transport.complete(|transport| parts::collections(transport, prefix))?;
+        infos.retain(|info| last.is_none_or(|last| info.name.as_str() > last));
+        Ok(Box::new(infos.into_iter().map(Ok)))
+    }
+
+    fn begin(&self, options: TransactionOptions) -> Result<Box<dyn Session>> {
+        RemoteSession::begin(&self.transport, self.transport.deadline(), options, None)
+    }
+
+    fn run(
+        &self,
+        list: &OperationList,
+        options: TransactionOptions,
+        request: Option<&RequestId>,
+    ) -> Result<OperationResults> {
+        let writes = self.transport.writes.clone();
+        let id = request.copied();
+        let done = self.transport.complete(|transport| {
+            let operations = list.to_json();
+            let options = Some(wire::options(&options));
+            async move {
+                let transact = |id| {
+                    let request = v1::TransactRequest { operations, options, request: Some(id) };
+                    parts::transact(transport, request)
+                };
+                writes.request(id, None, transact).await
+            }
+        })?;
+        let results =
+            done.results.into_iter().map(|result| match wire::needed(result.result, "result")? {
+                v1::operation_result::Result::Written(written) => {
+                    Ok(OperationResult::Written(wire::read_written(written)))
+                }
+                v1::operation_result::Result::Read(read) => {
+                    Ok(OperationResult::Read(read.record.map(wire::read_record).transpose()?))
+                }
+            });
+        Ok(OperationResults {
+            transaction: done.transaction,
+            timestamp: done.timestamp,
+            results: results.collect::<Result<_>>()?,
+        })
+    }
+
+    fn outcome(&self, _: &RequestId) -> Result<Option<CommitInfo>> {
+        // The caller can repeat the commit instead, and the server then returns the stored result.
+        Ok(None)
+    }
+
+    fn changes_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Events> {
+        let scope = Scope::Prefix(prefix.to_owned(), cursor.map(str::to_owned));
+        Feed::begin(self.transport.clone(), scope, None, false).map(|feed| Box::new(feed) as Events)
+    }
+
+    fn watch_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Box<dyn Follow>> {
+        let scope = Scope::Prefix(prefix.to_owned(), cursor.map(str::to_owned));
+        Ok(Box::new(Feed::begin(self.transport.clone(), scope, None, true)?))
+    }
+
+    fn backup(&self, dir: &Path) -> Result<BackupReport> {
+        // The other process can have another working directory.
+        let absolute = self.transport.is_local().then(|| std::path::absolute(dir)).transpose();
+        let absolute = absolute.map_err(|error| Error::storage("find", dir, error))?;
+        let dir = absolute.as_deref().unwrap_or(dir);
+        let folder =
+            dir.to_str().ok_or_else(|| Error::invalid("the folder's name is not UTF-8"))?;
+        let request = v1::BackupRequest { folder: folder.to_owned() };
+        wire::read_told(&ask!(self.transport, Repeat::UntilSentWithoutLimit, backup, request)?.json)
+    }
+
+    fn database_id(&self) -> Option<CollectionId> {
+        self.transport.identity.id()
+    }
+
+    fn shared_folder(&self) -> Option<OpenFiles<'_>> {
+        let server = self.transport.local_server()?;
+        Some(Box::new(move || server.open_files()))
+    }
+
+    fn close(&self) -> Result<()> {
+        self.transport.close()
+    }
+
+    fn insert(&self, name: &str, item: Keyed, request: Option<&RequestId>) -> Result<Record> {
+        let shared = self.shared.clone();
+        let id = request.copied();
+        let record = self.transport.complete(|transport| {
+            let collection = name.to_owned();
+            let item = Some(wire::item(&item));
+            async move {
+                let insert = async |id| {
+                    let transaction = None;
+                    let request = Some(id);
+                    let insert = v1::InsertRequest { collection, item, transaction, request };
+                    shared.insert(&transport, insert).await
+                };
+                transport.writes.request(id, None, insert).await
+            }
+        });
+        wire::read_inserted(record?, item.document)
+    }
+
+    fn put(
+        &self,
+        name: &str,
+        key: &str,
+        document: Document,
+        expect: Option<u64>,
+        request: Option<&RequestId>,
+    ) -> Result<Record> {
+        let id = request.copied();
+        let record = self.transport.complete(|transport| {
+            let collection = name.to_owned();
+            let key = key.to_owned();
+            let to = transport.leader_of(name);
+            let document = Some(wire::document(&document));
+            async move {
+                let put = |id| {
+                    let collection = collection.clone();
+                    let key = key.clone();
+                    let transaction = None;
+                    let request = Some(id);
+                    let put =
+                        v1::PutRequest { collection, key, document, expect, transaction, request };
+                    transport.call(transport.deadline(), Repeat::Safe, &to, calling!(put, put))
+                };
+                transport.writes.request(id, Some((&collection, &key)), put).await
+            }
+        });
+        wire::read_record(record?)
+    }
+
+    fn insert_by_rules(
+        &self,
+        name: &str,
+        items: &mut dyn Iterator<Item = Incoming>,
+        options: BulkRules,
+        committed: Committed<'_>,
+    ) -> Result<BulkResult> {
+        // The items can be taken only once, so this must not run again because of a wait.
+        suspension::blocking(|| import::insert_many(self, name, items, options, committed))
+    }
+
+    fn get(&self, name: &str, key: &str, revision: Option<u64>) -> Result<Option<Record>> {
+        let shared = self.shared.clone();
+        let found = self.transport.complete(|transport| {
+            let collection = name.to_owned();
+            let key = key.to_owned();
+            let request = v1::GetRequest { collection, key, revision, ..Default::default() };
+            async move { shared.get(&transport, request).await }
+        });
+        found?.record.map(wire::read_record).transpose()
+    }
+
+    fn get_as_of(&self, name: &str, key: &str, as_of: LogBound) -> Result<Option<Record>> {
+        self.require_as_of(name, as_of)?;
+        let request = v1::GetRequest {
+            collection: name.to_owned(),
+            key: key.to_owned(),
+            as_of: wire::place(as_of),
+            ..Default::default()
+        };
+        read!(self.transport, name, get, request)?.record.map(wire::read_record).transpose()
+    }
+
+    fn get_many(&self, name: &str, keys: &[&str]) -> Result<Vec<Option<Record>>> {
+        self.transport.complete(|transport| {
+            let keys = keys.iter().map(|key| (*key).to_owned()).collect();
+            parts::get_many(transport, name.to_owned(), keys)
+        })
+    }
+
+    fn history(&self, name: &str, key: &str) -> Result<Vec<Record>> {
+        self.transport
+            .complete(|transport| parts::history(transport, name.to_owned(), key.to_owned()))
+    }
+
+    fn scan(
+        &self,
+        name: &str,
+        range: &KeyRange,
+        limit: Option<u64>,
+        as_of: LogBound,
+    ) -> Result<Records> {
+        self.require_as_of(name, as_of)?;
+        Remainder::Scan { range: range.clone(), limit, as_of }.read(&self.transport, name)
+    }
+
+    fn find(&self, name: &str, query: &FindQuery) -> Result<Records> {
+        self.require_options(name, query)?;
+        Remainder::of_query(query).read(&self.transport, name)
+    }
+
+    fn page(
+        &self,
+        name: &str,
+        query: &FindQuery,
+        limit: u64,
+        cursor: Option<&str>,
+    ) -> Result<Page> {
+        self.require_options(name, query)?;
+        let tally = query.tally.clone();
+        let query = wire::query(name, query, None)?;
+        let cursor = cursor.map(str::to_owned);
+        self.transport.complete(|transport| parts::page(transport, (query, tally), limit, cursor))
+    }
+
+    fn explain(&self, name: &str, query: &FindQuery) -> Result<Explain> {
+        self.require_options(name, query)?;
+        let request = wire::query(name, query, None)?;
+        wire::read_told(&read!(self.transport, name, explain, request)?.json)
+    }
+
+    fn count(&self, name: &str, query: Option<&FindQuery>) -> Result<u64> {
+        let as_of = query.map_or(LogBound::Open, |query| query.as_of);
+        query.map_or(Ok(()), |query| self.require_options(name, query))?;
+        let request = v1::CountRequest {
+            collection: name.to_owned(),
+            filter: query.map(|query| wire::object(&query.filter)).transpose()?,
+            transaction: None,
+            as_of: wire::place(as_of),
+            all_revisions: query.is_some_and(|query| query.all_revisions),
+            count_left_out: query.is_some_and(|query| query.tally.is_some()),
+        };
+        let counted = read!(self.transport, name, count, request)?;
+        wire::read_left_out(counted.left_out, query.and_then(|query| query.tally.as_ref()));
+        Ok(counted.count)
+    }
+
+    fn changes(&self, name: &str, span: Span) -> Result<Records> {
+        Remainder::Changes(span).read(&self.transport, name)
+    }
+
+    fn watch(
+        &self,
+        name: &str,
+        after: LogBound,
+        filter: Option<&Object>,
+    ) -> Result<Box<dyn Follow>> {
+        let filter = filter.map(wire::object).transpose()?;
+        let scope = Scope::Collection(name.to_owned(), after);
+        Ok(Box::new(Feed::begin(self.transport.clone(), scope, filter, true)?))
+    }
+
+    fn get_verified(&self, name: &str, key: &str, trust: &Trust) -> Result<Record> {
+        verified::get(self, name, key, trust)
+    }
+
+    fn scan_verified(
+        &self,
+        name: &str,
+        after: Option<u64>,
+        until: Option<u64>,
+        trust: &Arc<Trust>,
+    ) -> Result<Records> {
+        verified::scan(self, name, after, until, trust)
+    }
+
+    fn visit_leaves(
+        &self,
+        log: (&str, &str),
+        seqs: std::ops::Range<u64>,
+        trust: &Arc<Trust>,
+        visit: &mut dyn FnMut(&[Opened<'_>]) -> Result<()>,
+    ) -> Result<()> {
+        verified::visit(self, log, seqs, trust, visit)
+    }
+
+    fn leaves_verified(
+        &self,
+        name: &str,
+        first_seq: u64,
+        end_seq: u64,
+        trust: &Arc<Trust>,
+    ) -> Result<VerifiedLeaves> {
+        verified::leaves(self, name, first_seq, end_seq, trust)
+    }
+
+    fn verify_as_client(
+        &self,
+        db: &Db,
+        options: &VerifyOptions,
+        progress: &(dyn Fn(u64, u64) + Sync),
+    ) -> Option<Result<VerifyReport>> {
+        Some(db.verify_server(options, progress))
+    }
+}

@@ -1,0 +1,311 @@
+//! The ids of a client's writes. The client numbers its writes, and each one in progress has its own lane. So the server
+//! recognizes a repeated write, and stores only one answer per lane.
+//!
+//! A write that was given up can arrive late, or wait in the server. So each call names such writes, and the server refuses
+//! them, at the latest when they hold their locks. The header has ranges, which only writes in progress divide. So it stays short.
+//!
+//! A new leader or an earlier server does not know these ranges, but refuses a lower number on a lane. Only a `put` can replace
+//! a later write. So the next `put` of a key also takes the lane of one that was given up.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use blockdb_proto::v1;
+use parking_lot::Mutex;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use crate::api::request::RequestId;
+use crate::client::transport::is_passing;
+use crate::client::wire;
+use crate::error::Result;
+use crate::host::{Random, suspension};
+
+/// How long the server stores the last answer of a lane, in seconds. Calls are repeated for a shorter time.
+pub const KEEP_SECONDS: u32 = 3600;
+/// The header with the writes that a client has given up: its id, and the bounds of the ranges. Each bound is written as its
+/// distance from the previous one. All are hexadecimal, and separated by dots.
+pub const GIVEN_UP: &str = "blockdb-given-up";
+/// The header with the id of a client and the number of its operation, in the same form. Other writes have both in their request id.
+pub const WRITE: &str = "blockdb-write";
+/// Bounds in a header, which then has about 5 KB. Older ranges are joined, so the writes in progress between them fail.
+const BOUNDS_MAX: usize = 2000;
+/// With more puts than this, the lanes of those that were given up are forgotten. A client has fewer calls in progress.
+const PUTS_MAX: usize = 16_384;
+
+/// The id of the client that has a lane. The last four bytes distinguish the lanes of one client.
+pub fn client_of(lane: [u8; 16]) -> u128 {
+    u128::from_be_bytes(lane) >> 32
+}
+
+/// Returns the client and the numbers in a header, unless it is malformed.
+pub fn read(header: &str) -> Option<(u128, Vec<u64>)> {
+    let (client, distances) = header.split_once('.')?;
+    let mut last = 0_u64;
+    let numbers = distances.split('.').take(BOUNDS_MAX).map(|distance| {
+        last = last.checked_add(u64::from_str_radix(distance, 16).ok()?)?;
+        Some(last)
+    });
+    Some((u128::from_str_radix(client, 16).ok()?, numbers.collect::<Option<_>>()?))
+}
+
+/// The writes whose end a client has not seen, and its lanes.
+#[derive(Debug, Default)]
+pub struct Writes(Mutex<State>);
+
+/// The state of `Writes`. Its one mutex assigns the number and the lane of a write together.
+#[derive(Debug, Default)]
+struct State {
+    /// The random id of the client, which is part of the id of each lane.
+    client: u128,
+    /// The number of the newest write. All lanes share this counter.
+    last: u64,
+    /// Whether each write was given up. A cancelled call sets its flag at once, before its caller can make the next call.
+    open: BTreeMap<u64, Arc<AtomicBool>>,
+    /// The numbers of the puts that the server may still execute, by the hash of their key and their lane.
+    puts: BTreeMap<(u64, u32), u64>,
+    /// The lanes whose last write has ended, and which can be reused.
+    free_lanes: Vec<u32>,
+    /// The number of the newest lane.
+    lanes: u32,
+}
+
+impl Writes {
+    /// Draws the id of the client, so that no other client has its lanes.
+    pub fn draw_client(&self, random: &dyn Random) {
+        self.0.lock().client = client_of(random.array());
+    }
+
+    /// Numbers a write. It is given up when `is_cancelled` is set, or when it is dropped before [`Sent::end`].
+    pub fn begin(self: &Arc<Self>, is_cancelled: Arc<AtomicBool>) -> Sent {
+        self.begin_for(None, is_cancelled)
+    }
+
+    fn begin_for(self: &Arc<Self>, key: Option<u64>, is_cancelled: Arc<AtomicBool>) -> Sent {
+        let State { client, last, open, puts, free_lanes, lanes } = &mut *self.0.lock();
+        let is_awaited = |put: &u64| open.get(put).is_some_and(|it| !it.load(Ordering::Acquire));
+        let mut of_key = key.iter().flat_map(|key| puts.range((*key, 0)..=(*key, u32::MAX)));
+        let taken = of_key.find(|(_, put)| !is_awaited(put)).map(|(at, _)| at.1);
+        let lane = taken.or_else(|| free_lanes.pop()).unwrap_or_else(|| {
+            *lanes = lanes.wrapping_add(1);
+            *lanes
+        });
+        if puts.len() >= PUTS_MAX {
+            puts.retain(|_, put| is_awaited(put));
+        }
+        *last += 1;
+        open.insert(*last, is_cancelled);
+        puts.extend(key.map(|key| ((key, lane), *last)));
+        let writes = self.clone();
+        let keeps_lane = taken.is_some();
+        Sent { writes, client: *client, lane, number: *last, key, keeps_lane }
+    }
+
+    /// Runs `act` with the caller's request id, or else with a new one. After a temporary error, the write is given up. The
+    /// first step must run on the caller's thread, because it takes the flag of the call. `put` has the collection and the key of a put.
+    pub async fn request<T, F: Future<Output = Result<T>>>(
+        self: &Arc<Self>,
+        given: Option<RequestId>,
+        put: Option<(&str, &str)>,
+        act: impl FnOnce(v1::RequestId) -> F,
+    ) -> Result<T> {
+        if let Some(id) = given {
+            return act(wire::request(&id)).await;
+        }
+        let key =
+            put.map(|(name, key)| xxh3_64_with_seed(key.as_bytes(), xxh3_64(name.as_bytes())));
+        let mut sent = self.begin_for(key, suspension::stop_flag());
+        let lane = ((sent.client << 32) | u128::from(sent.lane)).to_be_bytes();
+        let done = act(wire::request(&RequestId::new(lane, sent.number, KEEP_SECONDS))).await;
+        // The server does not store errors, so a put that has failed does not exclude the earlier one.
+        sent.keeps_lane &= done.is_err();
+        if !done.as_ref().is_err_and(is_passing) {
+            sent.end();
+        }
+        done
+    }
+
+    /// The value of the header [`GIVEN_UP`], or `None` if no write was given up. It includes all that earlier values have named.
+    pub fn header(&self) -> Option<String> {
+        let mut state = self.0.lock();
+        let mut bounds = Vec::new();
+        let mut start = 0;
+        let mut joined = Vec::new();
+        for (number, is_given_up) in &state.open {
+            match (is_given_up.load(Ordering::Acquire), &mut bounds[..]) {
+                (false, _) => start = number + 1,
+                (true, [.., from, end]) if *from == start => {
+                    joined.push(std::mem::replace(end, number + 1) - 1);
+                }
+                (true, _) => bounds.extend([start, number + 1]),
+            }
+        }
+        // The last write of a range is enough to find the range again.
+        joined.iter().for_each(|number| drop(state.open.remove(number)));
+        if bounds.len() > BOUNDS_MAX {
+            bounds.splice(..=bounds.len() - BOUNDS_MAX, [0]);
+            state.open = state.open.split_off(&(bounds[1] - 1));
+        }
+        let first = format!("{:x}.{:x}", state.client, *bounds.first()?);
+        Some(bounds.windows(2).fold(first, |text, it| text + &format!(".{:x}", it[1] - it[0])))
+    }
+}
+
+/// A write in progress.
+#[derive(Debug)]
+pub struct Sent {
+    writes: Arc<Writes>,
+    pub(super) client: u128,
+    lane: u32,
+    pub(super) number: u64,
+    /// The hash of its key, if it is a put.
+    key: Option<u64>,
+    /// Whether an earlier put on its lane can still take effect.
+    keeps_lane: bool,
+}
+
+impl Sent {
+    /// Notes that the server has ended the write. Until then, a later write on its lane would have to wait for it. A write that
+    /// was cancelled before stays given up.
+    pub fn end(self) {
+        let mut state = self.writes.0.lock();
+        let put = self.key.map(|key| (key, self.lane));
+        // A later put may have the lane by now.
+        if !self.keeps_lane && put.is_none_or(|put| state.puts.get(&put) == Some(&self.number)) {
+            put.and_then(|put| state.puts.remove(&put));
+            state.free_lanes.push(self.lane);
+        }
+        if state.open.get(&self.number).is_some_and(|flag| !flag.load(Ordering::Acquire)) {
+            state.open.remove(&self.number);
+        }
+    }
+}
+
+impl Drop for Sent {
+    fn drop(&mut self) {
+        let mut state = self.writes.0.lock();
+        state.open.entry(self.number).and_modify(|flag| *flag = Arc::new(AtomicBool::new(true)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::future::ready;
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
+    use super::*;
+    use crate::error::{Code, Error};
+    use crate::host::Host;
+
+    /// Makes a request whose result is already known. Returns its id.
+    fn request(writes: &Arc<Writes>, result: Result<()>) -> v1::RequestId {
+        put(writes, None, result)
+    }
+
+    fn put(writes: &Arc<Writes>, key: Option<&str>, result: Result<()>) -> v1::RequestId {
+        let used = Cell::new(None);
+        let mut request = pin!(writes.request(None, key.map(|key| ("notes", key)), |id| {
+            used.set(Some(id));
+            ready(result)
+        }));
+        let ended = request.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        assert!(ended.is_ready());
+        used.take().unwrap()
+    }
+
+    #[test]
+    fn concurrent_writes_use_different_lanes() {
+        let writes = Arc::<Writes>::default();
+        writes.draw_client(&*Host::real().random);
+        let outer = writes.begin(Arc::default());
+        let inner = writes.begin(Arc::default());
+        assert_ne!(outer.lane, inner.lane);
+        let first = request(&writes, Ok(()));
+        let second = request(&writes, Ok(()));
+        assert_eq!(client_of(first.lane[..].try_into().unwrap()), outer.client);
+        assert_eq!((first.lane, first.number + 1), (second.lane, second.number));
+    }
+
+    #[test]
+    fn a_write_without_a_final_result_is_given_up_and_keeps_its_lane() {
+        let writes = Arc::<Writes>::default();
+        let first = request(&writes, Ok(()));
+        for (code, is_final) in [(Code::DuplicateKey, true), (Code::Timeout, false)] {
+            assert_eq!(request(&writes, Err(Error::new(code, "no"))).lane, first.lane);
+            assert_eq!(request(&writes, Ok(())).lane == first.lane, is_final, "{code:?}");
+            assert_eq!(writes.header().is_none(), is_final, "{code:?}");
+        }
+    }
+
+    #[test]
+    fn the_next_put_of_a_key_takes_the_lane_of_one_that_was_given_up() {
+        let writes = Arc::<Writes>::default();
+        let lane = |key, code: Option<Code>| {
+            put(&writes, Some(key), code.map_or(Ok(()), |it| Err(Error::new(it, "no")))).lane
+        };
+        let first = lane("a", Some(Code::Timeout));
+        assert_ne!(lane("b", None), first);
+        assert_eq!(lane("a", Some(Code::SchemaViolation)), first);
+        assert_ne!(lane("b", None), first);
+        assert_eq!(lane("a", None), first);
+        assert_eq!(lane("b", None), first, "the lane is free again");
+
+        let is_cancelled = Arc::<AtomicBool>::default();
+        let begin = |flag| writes.begin_for(Some(1), flag);
+        let earlier = begin(is_cancelled.clone());
+        let concurrent = begin(Arc::default());
+        assert_ne!(earlier.lane, concurrent.lane);
+        is_cancelled.store(true, Ordering::Release);
+        let later = begin(Arc::default());
+        assert_eq!(later.lane, earlier.lane);
+        earlier.end();
+        assert_ne!(writes.begin(Arc::default()).lane, later.lane);
+    }
+
+    fn bounds(writes: &Writes) -> Vec<u64> {
+        writes.header().map_or(Vec::new(), |header| read(&header).unwrap().1)
+    }
+
+    #[test]
+    fn only_a_write_in_progress_divides_the_ranges() {
+        let writes = Arc::<Writes>::default();
+        let is_cancelled = Arc::<AtomicBool>::default();
+        let begin = || writes.begin(Arc::default());
+        begin().end();
+        assert_eq!(writes.header(), None);
+        (0..10_000).for_each(|_| drop(begin()));
+        let awaited = begin();
+        let cancelled = writes.begin(is_cancelled.clone());
+        let last = begin();
+        assert_eq!(bounds(&writes), [0, awaited.number]);
+
+        is_cancelled.store(true, Ordering::Release);
+        assert_eq!(bounds(&writes), [0, awaited.number, cancelled.number, last.number]);
+        awaited.end();
+        cancelled.end();
+        assert_eq!(bounds(&writes), [0, last.number]);
+        assert_eq!(writes.0.lock().open.len(), 2);
+    }
+
+    #[test]
+    fn a_full_header_still_names_all_writes_that_were_given_up() {
+        let writes = Arc::<Writes>::default();
+        let mut all = Vec::from_iter((0..2 * BOUNDS_MAX).map(|_| writes.begin(Arc::default())));
+        all.retain(|sent| sent.number % 2 == 1);
+        let full = bounds(&writes);
+        assert_eq!((full.len(), full[0], full[1]), (BOUNDS_MAX, 0, BOUNDS_MAX as u64 + 3));
+        assert_eq!(full.last(), Some(&(2 * BOUNDS_MAX as u64 + 1)));
+        assert!(writes.header().unwrap().len() < 5000);
+        assert_eq!(bounds(&writes), full);
+    }
+
+    #[test]
+    fn a_malformed_header_names_nothing() {
+        assert_eq!(read("a.1.10"), Some((10, vec![1, 17])));
+        for header in ["", "a", "a.", "x.1", "a.1.x", "a.ffffffffffffffff.1"] {
+            assert_eq!(read(header), None, "{header}");
+        }
+    }
+}

@@ -1,0 +1,286 @@
+//! The security settings of a client: its token, its certificate, and the authority that it trusts. Each is
+//! given as text or as a file, or is read from the environment.
+
+use std::fmt;
+use std::sync::Arc;
+
+use tonic::metadata::{Ascii, MetadataValue};
+use tonic::service::Interceptor;
+use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
+use tonic::{Request, Status};
+
+use crate::access::is_token;
+use crate::api::trust::read_bounded;
+use crate::client::identity::DATABASE;
+use crate::client::lanes::{GIVEN_UP, Writes};
+use crate::client::reads::Mark;
+use crate::collection::CollectionId;
+use crate::disk::Vfs;
+use crate::error::{Code, Error, Result};
+use crate::text::{decode, decode_pem};
+
+/// Maximum size of a file. Tokens of identity providers have a few kilobytes, and certificate files rarely
+/// more than 300 KiB.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+/// Every JSON Web Token begins with this text, which is `{"` in base64.
+const WEB_TOKEN: &str = "eyJ";
+
+/// The values that the caller of [`ConnectOptions`](crate::ConnectOptions) has set.
+#[derive(Clone, Default)]
+pub(super) struct Given {
+    /// A token, or a file with one.
+    pub token: Option<String>,
+    /// Certificates of authorities in PEM, or a file with them.
+    pub authority: Option<String>,
+    /// Files with a certificate and its key.
+    pub certificate: Option<(String, String)>,
+}
+
+impl fmt::Debug for Given {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Given").field("token", &self.token.is_some()).finish_non_exhaustive()
+    }
+}
+
+/// The headers of each call: the token, which is never displayed, and for reads how new the data must be.
+#[derive(Clone, Default)]
+pub struct Credentials {
+    token: Option<MetadataValue<Ascii>>,
+    mark: Option<Mark>,
+    database: Option<MetadataValue<Ascii>>,
+    pub(super) writes: Arc<Writes>,
+}
+
+impl Credentials {
+    /// Names the database that the calls are meant for. Servers of other ones refuse them.
+    pub fn meant_for(self, database: Option<CollectionId>) -> Self {
+        let header = |id: CollectionId| {
+            id.to_string().parse().expect("an id has only letters, digits and dashes")
+        };
+        Credentials { database: database.map(header), ..self }
+    }
+
+    /// Adds the headers of reads that any node may answer.
+    pub(super) fn reading(self, mark: Mark) -> Self {
+        Credentials { mark: Some(mark), ..self }
+    }
+}
+
+impl fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Credentials({})", if self.token.is_some() { "a token" } else { "none" })
+    }
+}
+
+impl Interceptor for Credentials {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        if let Some(token) = &self.token {
+            request.metadata_mut().insert("authorization", token.clone());
+        }
+        if let Some(database) = &self.database {
+            request.metadata_mut().insert(DATABASE, database.clone());
+        }
+        if let Some(ids) = self.writes.header().and_then(|ids| ids.parse().ok()) {
+            request.metadata_mut().insert(GIVEN_UP, ids);
+        }
+        if let Some(mark) = &self.mark {
+            mark.add_to(request.metadata_mut());
+        }
+        Ok(request)
+    }
+}
+
+/// The identity of a client, and the authority that it trusts.
+#[derive(Clone, Default)]
+pub struct Security {
+    credentials: Credentials,
+    authority: Option<Certificate>,
+    identity: Option<Identity>,
+}
+
+impl fmt::Debug for Security {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Security").field("credentials", &self.credentials).finish_non_exhaustive()
+    }
+}
+
+fn of_environment(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|text| !text.is_empty())
+}
+
+fn read(vfs: &dyn Vfs, what: &str, path: &str) -> Result<Vec<u8>> {
+    let missing = || Error::new(Code::NotFound, format!("{what}: there is no file {path:?}"));
+    Ok(decode_pem(&read_bounded(vfs, path.as_ref(), FILE_BYTES_MAX)?.ok_or_else(missing)?))
+}
+
+/// Returns the token in `text`, or in the file that `text` names. Errors do not repeat the text, because it
+/// may be a mistyped token.
+fn read_token(vfs: &dyn Vfs, text: &str) -> Result<String> {
+    // A program may have read the text from a file with a byte-order mark.
+    let text = text.trim_start_matches('\u{FEFF}').trim();
+    if is_token(text) || text.starts_with(WEB_TOKEN) {
+        return Ok(text.to_owned());
+    }
+    let unknown = || {
+        Error::invalid(
+            "the given token is neither a token of BlockDB, nor a JSON Web Token, nor a file with one",
+        )
+    };
+    let bytes = read_bounded(vfs, text.as_ref(), FILE_BYTES_MAX).map_err(|_| unknown())?;
+    let bytes = bytes.ok_or_else(unknown)?;
+    let held = decode(&bytes).map_err(|_| unknown())?;
+    let held = held.trim();
+    match is_token(held) || held.starts_with(WEB_TOKEN) {
+        true => Ok(held.to_owned()),
+        false => Err(Error::invalid("the file given as token contains no token")),
+    }
+}
+
+impl Security {
+    /// Reads the given values. Missing ones are read from the environment.
+    pub(super) fn read(given: &Given, vfs: &dyn Vfs) -> Result<Security> {
+        let token = given.token.clone().or_else(|| of_environment("BLOCKDB_TOKEN"));
+        let token = token.map(|text| read_token(vfs, &text)).transpose()?;
+        let credentials = token.map(|token| {
+            let mut value: MetadataValue<Ascii> = format!("Bearer {token}")
+                .parse()
+                .map_err(|_| Error::invalid("the token contains invalid characters"))?;
+            value.set_sensitive(true);
+            Ok::<_, Error>(value)
+        });
+        let authority = given.authority.clone().or_else(|| of_environment("BLOCKDB_CA"));
+        let authority = authority.map(|text| match text.contains("-----BEGIN") {
+            true => Ok(decode_pem(text.as_bytes())),
+            false => read(vfs, "ca", &text),
+        });
+        let pair = || {
+            Some((
+                of_environment("BLOCKDB_CLIENT_CERTIFICATE")?,
+                of_environment("BLOCKDB_CLIENT_KEY")?,
+            ))
+        };
+        let identity = given.certificate.clone().or_else(pair).map(|(certificate, key)| {
+            let certificate = read(vfs, "client certificate", &certificate)?;
+            Ok::<_, Error>(Identity::from_pem(certificate, read(vfs, "client key", &key)?))
+        });
+        Ok(Security {
+            credentials: Credentials { token: credentials.transpose()?, ..Credentials::default() },
+            authority: authority.transpose()?.map(Certificate::from_pem),
+            identity: identity.transpose()?,
+        })
+    }
+
+    /// The headers to send with each call of a new client.
+    pub fn credentials(&self) -> Credentials {
+        Credentials { writes: Arc::default(), ..self.credentials.clone() }
+    }
+
+    /// Returns the endpoint of the server at `url`, which must begin with `http://` or `https://`. If there
+    /// is a token, another machine must be reached over https.
+    pub fn endpoint(&self, url: &str) -> Result<Endpoint> {
+        // Check that the address has only a scheme, a host and a port.
+        let after_scheme = url.split_once("://").map_or(url, |(_, rest)| rest);
+        let end_of_host = after_scheme.find(['/', '?', '#']).unwrap_or(after_scheme.len());
+        if after_scheme[..end_of_host].contains('@') {
+            // The message does not repeat the address, because it may contain a password.
+            return Err(Error::invalid(
+                "the address of a server contains no user and no password; use a token",
+            ));
+        }
+        let wrong = || {
+            Error::invalid(format!(
+                "invalid address {url:?}: use one like http://127.0.0.1:7420 or https://db.example.com:7420"
+            ))
+        };
+        let is_encrypted = url.starts_with("https://");
+        if !is_encrypted && !url.starts_with("http://") {
+            return Err(wrong());
+        }
+        let endpoint = Endpoint::from_shared(url.to_owned()).map_err(|_| wrong())?;
+        let path = endpoint.uri().path();
+        if !path.trim_matches('/').is_empty() {
+            return Err(Error::invalid(format!(
+                "invalid address {url:?}: a server has no path; remove {path:?}"
+            )));
+        }
+        if let Some(at) = url.find(['?', '#']) {
+            return Err(Error::invalid(format!(
+                "invalid address {url:?}: a server has no query; remove {:?}",
+                &url[at..]
+            )));
+        }
+        // `Uri` drops a port above 65535, and the call would go to port 80.
+        let authority = endpoint.uri().authority().map_or("", |authority| authority.as_str());
+        let after_host = authority.rsplit(']').next().unwrap_or_default();
+        if after_host.contains(':') && endpoint.uri().port_u16().is_none() {
+            return Err(wrong());
+        }
+        let host = endpoint.uri().host().ok_or_else(wrong)?.trim_matches(['[', ']']).to_owned();
+        // Without TLS, a token may only be sent to this machine.
+        if !is_encrypted {
+            let address = host.parse::<std::net::IpAddr>();
+            let is_here = host == "localhost" || address.is_ok_and(|address| address.is_loopback());
+            return match self.credentials.token.is_some() && !is_here {
+                true => Err(Error::invalid(format!(
+                    "cannot send a token to {url:?} without encryption; use an https address"
+                ))),
+                false => Ok(endpoint),
+            };
+        }
+        // Configure TLS with the trusted authorities and the certificate of the client.
+        let tls = match &self.authority {
+            Some(authority) => ClientTlsConfig::new().ca_certificate(authority.clone()),
+            // iOS does not list its authorities, so the library has those of Mozilla. On Android, the Kotlin layer passes them.
+            #[cfg(target_os = "ios")]
+            None => ClientTlsConfig::new().with_webpki_roots(),
+            #[cfg(not(target_os = "ios"))]
+            None => ClientTlsConfig::new().with_native_roots(),
+        };
+        let tls = match &self.identity {
+            Some(identity) => tls.identity(identity.clone()),
+            None => tls,
+        };
+        endpoint.tls_config(tls).map_err(|error| {
+            let cause = std::error::Error::source(&error).map(|cause| format!(": {cause}"));
+            let cause = cause.unwrap_or_default();
+            Error::invalid(format!("the certificates for {url} cannot be used{cause}"))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_has_a_known_scheme_a_host_a_valid_port_and_no_path() {
+        let security = Security::default();
+        for good in ["http://127.0.0.1:7420", "http://[::1]:7420/", "http://localhost", "http://a"]
+        {
+            security.endpoint(good).unwrap();
+        }
+        for bad in [
+            "localhost:7420",
+            "ftp://localhost",
+            "http://",
+            "http://localhost:99999",
+            "http://[::1]:99999",
+            "http://localhost:port",
+            "http://localhost:7420/orders",
+            "http://localhost:7420?token=x",
+            "http://localhost:7420/#x",
+        ] {
+            let error = security.endpoint(bad).unwrap_err();
+            assert!(error.detail().contains("invalid address"), "{bad}: {error}");
+        }
+    }
+
+    #[test]
+    fn a_password_in_an_address_is_refused_and_not_repeated() {
+        for bad in ["http://alice:secret@localhost:7420", "https://secret@db.example.com/x"] {
+            let error = Security::default().endpoint(bad).unwrap_err();
+            assert!(error.detail().contains("use a token"), "{bad}: {error}");
+            assert!(!error.to_string().contains("secret"), "{error}");
+        }
+    }
+}

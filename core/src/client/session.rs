@@ -1,0 +1,381 @@
+//! A transaction that a server keeps open for this client.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use blockdb_proto::v1;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
+use tonic::{Response, Status, Streaming};
+
+use crate::api::engine::{Records, Session};
+use crate::api::find::FindQuery;
+use crate::api::range::Keyed;
+use crate::api::record::Record;
+use crate::api::request::RequestId;
+use crate::api::retries::{Pace, is_abort};
+use crate::api::transaction::CommitInfo;
+use crate::client::greeting::greeting;
+use crate::client::lanes::Writes;
+use crate::client::routes::Destination;
+use crate::client::status::error_of;
+use crate::client::stream::RecordStream;
+use crate::client::transport::{Client, Repeat, Transport, ask, calling};
+use crate::client::{inside, parts, wire};
+use crate::document::{Document, Timestamp};
+use crate::error::{Code, Error, Reason, Result};
+use crate::host::suspension;
+use crate::shard::read::KeyRange;
+use crate::transaction::locks::Running;
+use crate::transaction::{TransactionOptions, TransactionState};
+
+/// How often the lease of a transaction is renewed. It lasts for ten seconds.
+const RENEWED_EVERY: Duration = Duration::from_secs(3);
+
+/// A transaction, identified by its id. Calls within it are never repeated, because the server may have
+/// executed them.
+#[derive(Debug)]
+pub struct RemoteSession {
+    /// The connections of the client that has begun the transaction.
+    transport: Arc<Transport>,
+    /// The id that the server has assigned.
+    id: String,
+    /// When the server began the transaction, in microseconds since the epoch.
+    started_us: i64,
+    /// Kept so that the next attempt begins with the same options.
+    options: TransactionOptions,
+    /// The state as far as this client knows it. Only `set` changes it, and the lock is never held
+    /// during a call.
+    state: Mutex<TransactionState>,
+    /// Shared with the iterators, because a failed read can also abort the transaction.
+    progress: Arc<Progress>,
+    /// The writes of this transaction that have no response yet. If one was given up, the
+    /// transaction cannot commit.
+    writes: Arc<Writes>,
+    /// Renews the lease while the transaction is open.
+    renewing: JoinHandle<()>,
+}
+
+/// What a transaction shares with the iterators over its records.
+#[derive(Debug, Default)]
+struct Progress {
+    /// Whether the commit has begun.
+    is_committing: AtomicBool,
+    /// The error with which the transaction was aborted. It has committed nothing, and all later calls return this error.
+    abort: Mutex<Option<Error>>,
+}
+
+impl Progress {
+    fn abort(&self) -> Option<Error> {
+        self.abort.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(Error::again)
+    }
+
+    /// Notes whether the error of a call has aborted the transaction, and returns the error for the caller.
+    ///
+    /// Before its commit, a transaction that has lost its server has written nothing. Once the commit has begun, only the
+    /// server can say so, because a second attempt could write everything twice.
+    fn note(&self, transport: &Transport, error: Error) -> Error {
+        let is_lost = matches!(error.code(), Code::Unavailable | Code::NotLeader)
+            && !self.is_committing.load(Ordering::Acquire);
+        let error = match is_lost && transport.has_successors() {
+            true => {
+                let detail = format!("the transaction has lost its server: {}", error.detail());
+                Error::new(Code::Conflict, detail)
+            }
+            false => error,
+        };
+        let is_aborted = match error.reason() {
+            Some(Reason::TransactionLost) => true,
+            // The server is there, and another attempt would fail in the same way.
+            Some(Reason::ArchiveUnavailable) => false,
+            _ => is_lost || is_abort(error.code()),
+        };
+        if is_aborted {
+            let mut abort = self.abort.lock().unwrap_or_else(PoisonError::into_inner);
+            abort.get_or_insert_with(|| error.again());
+        }
+        error
+    }
+}
+
+/// Renews the lease of a transaction. The server rolls a transaction back if it gets no request for it. With this, the function
+/// of a transaction may take as long as with an embedded database, unless its process has ended.
+async fn renew(transport: Weak<Transport>, id: String) {
+    loop {
+        sleep(RENEWED_EVERY).await;
+        let Some(transport) = transport.upgrade() else { return };
+        if transport.check_open().is_err() {
+            return;
+        }
+        let request = inside::request_within(&id, greeting());
+        let list = |mut client: Client| async move { client.list_collections(request).await };
+        let renewed = transport.ask_once(&Destination::CURRENT, list).await;
+        // The next server does not know the transaction.
+        if renewed.is_err_and(|status| error_of(&status).code() != Code::RateLimited) {
+            return;
+        }
+    }
+}
+
+impl RemoteSession {
+    /// Begins a transaction before `deadline`. `again` is the id of the previous attempt, whose age the new one keeps.
+    pub fn begin(
+        transport: &Arc<Transport>,
+        deadline: Instant,
+        options: TransactionOptions,
+        again: Option<String>,
+    ) -> Result<Box<dyn Session>> {
+        let request = v1::BeginRequest { options: Some(wire::options(&options)), again };
+        let repeat = if request.again.is_none() { Repeat::Safe } else { Repeat::Never };
+        let begun =
+            transport.ask(deadline, repeat, Destination::CURRENT, calling!(begin, request))?;
+        let renew = renew(Arc::downgrade(transport), begun.transaction.clone());
+        let renewing = transport.spawn(Box::pin(renew));
+        Ok(Box::new(RemoteSession {
+            transport: transport.clone(),
+            id: begun.transaction,
+            started_us: begun.started_us,
+            options,
+            state: Mutex::new(TransactionState::Active),
+            progress: Arc::default(),
+            writes: Arc::default(),
+            renewing,
+        }))
+    }
+
+    /// Notes how the transaction has ended.
+    fn set(&self, state: TransactionState) {
+        self.renewing.abort();
+        *self.state.lock().unwrap_or_else(PoisonError::into_inner) = state;
+    }
+
+    /// Notes what the error of a call means for the transaction.
+    fn noted<T>(&self, result: Result<T>) -> Result<T> {
+        result.map_err(|error| {
+            // With these errors, the server has ended the transaction.
+            let ends =
+                [Code::Conflict, Code::Deadlock, Code::LockTimeout, Code::TransactionExpired];
+            if ends.contains(&error.code()) && self.state() == TransactionState::Active {
+                self.set(TransactionState::RolledBack);
+            }
+            self.progress.note(&self.transport, error)
+        })
+    }
+
+    /// Returns the records of a scan or a query. The node can also be lost while they are read.
+    fn records<F>(&self, ask: impl Fn(Client) -> F + Send + Sync + 'static) -> Result<Records>
+    where
+        F: Future<Output = Result<Response<Streaming<v1::Records>>, Status>> + Send + 'static,
+    {
+        self.check_usable()?;
+        let transport = self.transport.clone();
+        let progress = self.progress.clone();
+        let records =
+            RecordStream::begin(&transport, Repeat::Never, Destination::CURRENT, None, ask);
+        let noted =
+            move |record: Result<Record>| record.map_err(|error| progress.note(&transport, error));
+        Ok(Box::new(self.noted(records)?.map(noted)))
+    }
+
+    /// Rolls the transaction back and fails if it was aborted, or if a write was given up before the commit began. The server
+    /// may stage such a write at any time, also after a later one.
+    fn check_usable(&self) -> Result<()> {
+        let has_open_write =
+            !self.progress.is_committing.load(Ordering::Acquire) && self.writes.header().is_some();
+        let error = match self.progress.abort() {
+            Some(abort) => abort,
+            None if has_open_write => Error::invalid(
+                "a write of the transaction was cancelled or got no response, and the server may still execute it, so \
+                 nothing was committed; run the transaction again",
+            ),
+            None => return Ok(()),
+        };
+        self.rollback();
+        Err(error)
+    }
+
+    /// Makes a write, and returns its key.
+    fn write<F>(&self, ask: impl Fn(Client) -> F + Send + Sync + 'static) -> Result<String>
+    where
+        F: Future<Output = Result<Response<v1::Record>, Status>> + Send + 'static,
+    {
+        let deadline = self.transport.deadline();
+        let to = Destination::CURRENT;
+        let record = self.transport.complete(|transport| {
+            // In this order, a write that is cancelled meanwhile is either not sent, or noticed by the next call.
+            let sent = self.writes.begin(suspension::stop_flag());
+            let checked = self.check_usable();
+            async move {
+                checked?;
+                let record = transport.call(deadline, Repeat::Never, &to, ask).await;
+                let code = record.as_ref().err().map(Error::code);
+                if !matches!(code, Some(Code::Timeout | Code::Unavailable)) {
+                    sent.end();
+                }
+                record
+            }
+        });
+        Ok(self.noted(record)?.key)
+    }
+}
+
+impl Session for RemoteSession {
+    fn id(&self) -> String {
+        self.id.clone()
+    }
+
+    fn state(&self) -> TransactionState {
+        *self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn started_at(&self) -> Timestamp {
+        Timestamp::from_micros(self.started_us)
+    }
+
+    fn insert(&self, name: &str, item: Keyed) -> Result<String> {
+        let request = v1::InsertRequest {
+            collection: name.to_owned(),
+            item: Some(wire::item(&item)),
+            transaction: Some(self.id.clone()),
+            request: None,
+        };
+        self.write(calling!(insert, request))
+    }
+
+    fn put(
+        &self,
+        name: &str,
+        key: &str,
+        document: Document,
+        expect: Option<u64>,
+    ) -> Result<String> {
+        let request = v1::PutRequest {
+            collection: name.to_owned(),
+            key: key.to_owned(),
+            document: Some(wire::document(&document)),
+            expect,
+            transaction: Some(self.id.clone()),
+            request: None,
+        };
+        self.write(calling!(put, request))
+    }
+
+    fn get(&self, name: &str, key: &str, for_update: bool) -> Result<Option<Record>> {
+        self.check_usable()?;
+        let request = v1::GetRequest {
+            collection: name.to_owned(),
+            key: key.to_owned(),
+            revision: None,
+            transaction: Some(self.id.clone()),
+            for_update,
+            as_of: None,
+        };
+        let found = ask!(self.transport, Repeat::Never, get, request);
+        self.noted(found)?.record.map(wire::read_record).transpose()
+    }
+
+    fn scan(&self, name: &str, range: &KeyRange, limit: Option<u64>) -> Result<Records> {
+        let (lower, upper) = wire::range(range);
+        let request = v1::ScanRequest {
+            collection: name.to_owned(),
+            lower,
+            upper,
+            reverse: range.reverse,
+            limit,
+            transaction: Some(self.id.clone()),
+            as_of: None,
+        };
+        self.records(calling!(scan, request))
+    }
+
+    fn find(&self, name: &str, query: &FindQuery) -> Result<Records> {
+        let request = wire::query(name, query, Some(&self.id))?;
+        self.records(calling!(find, request))
+    }
+
+    fn count(&self, name: &str, query: &FindQuery) -> Result<u64> {
+        self.check_usable()?;
+        let request = v1::CountRequest {
+            collection: name.to_owned(),
+            filter: Some(wire::object(&query.filter)?),
+            transaction: Some(self.id.clone()),
+            as_of: None,
+            all_revisions: query.all_revisions,
+            count_left_out: false,
+        };
+        let counted = ask!(self.transport, Repeat::Never, count, request);
+        self.noted(counted).map(|counted| counted.count)
+    }
+
+    fn commit(&self, told: bool, request: Option<&RequestId>) -> Result<Option<CommitInfo>> {
+        self.check_usable()?;
+        self.progress.is_committing.store(true, Ordering::Release);
+        let request = v1::CommitRequest {
+            transaction: self.id.clone(),
+            request: request.map(wire::request),
+            without_records: !told,
+        };
+        // The server answers a repeated commit with the stored result.
+        let committed = match told {
+            true => self.transport.complete(|transport| parts::commit(transport, request)),
+            false => ask!(self.transport, Repeat::Safe, commit, request),
+        };
+        let committed = self.noted(committed)?;
+        self.set(TransactionState::Committed);
+        let records = committed.records.into_iter().map(wire::read_written).collect();
+        Ok(told.then(|| CommitInfo {
+            transaction: self.id.clone(),
+            timestamp: committed.timestamp,
+            records,
+        }))
+    }
+
+    fn rollback(&self) {
+        if self.state() != TransactionState::Active {
+            return;
+        }
+        self.set(TransactionState::RolledBack);
+        let request = v1::TransactionRequest { transaction: self.id.clone() };
+        // The state has changed already, so this must not run again because of a wait. If the request is lost, the server
+        // ends the transaction when its lease expires.
+        let _ = suspension::blocking(|| ask!(self.transport, Repeat::Never, rollback, request));
+    }
+
+    fn was_aborted(&self) -> bool {
+        self.progress.abort().is_some()
+    }
+
+    fn again(&self) -> Result<Box<dyn Session>> {
+        let deadline = self.transport.deadline();
+        let next =
+            RemoteSession::begin(&self.transport, deadline, self.options, Some(self.id.clone()));
+        let is_lost = next.as_ref().is_err_and(|error| {
+            use Code::{Conflict, NotLeader, TransactionExpired, Unavailable};
+            matches!(error.code(), Conflict | NotLeader | TransactionExpired | Unavailable)
+        });
+        match is_lost {
+            // The server does not know this transaction and its age any more.
+            true => RemoteSession::begin(&self.transport, deadline, self.options, None),
+            false => next,
+        }
+    }
+
+    fn pace(&self) -> Pace {
+        Pace::real()
+    }
+
+    fn enter(&self) {
+        Running::enter_remote(&self.id);
+    }
+
+    fn leave(&self) {
+        Running::leave_remote(&self.id);
+    }
+}
+
+impl Drop for RemoteSession {
+    fn drop(&mut self) {
+        self.rollback();
+    }
+}

@@ -1,0 +1,406 @@
+//! Conversion between errors and gRPC statuses. The status contains a `google.rpc.ErrorInfo` with the error
+//! code as its `reason`. Its metadata have the rest, so a client returns the same error as the embedded engine.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::sync::Arc;
+
+use blockdb_proto::Message;
+use bytes::Bytes;
+use tonic::Status;
+use tonic::codegen::StdError;
+use tonic_types::{ErrorDetails, StatusExt, pb};
+
+use crate::error::{BulkStop, Code, Error, Reason, Violation};
+use crate::released;
+
+/// Limits for the parts of a status. gRPC clients accept 8 KiB of headers. The headers contain the message
+/// twice, and most of the status in base64.
+const MESSAGE_BYTES_MAX: usize = 900;
+const ERRORS_BYTES_MAX: usize = 2000;
+/// Size of the violations in standard gRPC form, for third-party clients.
+const VIOLATIONS_BYTES_MAX: usize = 600;
+
+/// The domain of the error codes in `ErrorInfo`.
+const DOMAIN: &str = "blockdb";
+/// The metadata key of the violated rules, which are JSON.
+const ERRORS: &str = "errors";
+/// The metadata key of the [`Reason`]. The value is empty without one, so only servers of earlier builds lack the key.
+const REASON: &str = "reason";
+/// The metadata keys of a [`BulkStop`].
+const ITEM: &str = "item";
+const INSERTED: &str = "inserted";
+
+/// Converts an error to a status.
+pub fn status_of(error: &Error) -> Status {
+    // Codes without an HTTP status concern the server's own database handle. They occur while the server
+    // stops.
+    let code = match error.code() {
+        code if code.http_status() == 0 => Code::Unavailable,
+        code => code,
+    };
+    let reason = error.reason().filter(|reason| reason.code() == code).map_or("", Reason::as_str);
+    let mut metadata = HashMap::from([(REASON.to_owned(), reason.to_owned())]);
+    if let Some(BulkStop { item, inserted }) = error.bulk_stop() {
+        metadata.insert(INSERTED.to_owned(), inserted.to_string());
+        metadata.extend(item.map(|item| (ITEM.to_owned(), item.to_string())));
+    }
+    let mut details = ErrorDetails::new();
+    let mut detail = shortened(&error.detail_with_place());
+    let all = error.errors();
+    if !all.is_empty() {
+        let length =
+            |violation: &Violation| serde_json::to_string(violation).map_or(0, |it| it.len() + 1);
+        let shown = &all[..fitting(all.iter().map(length), ERRORS_BYTES_MAX)];
+        metadata.insert(ERRORS.to_owned(), serde_json::to_string(shown).unwrap_or_default());
+        if shown.len() < all.len() {
+            detail += &format!("; only the first {} fit into this response", shown.len());
+        }
+        let words = shown.iter().map(|violation| {
+            (&violation.path, format!("{}, found {}", violation.rule, violation.found))
+        });
+        let lengths = words.clone().map(|(path, what)| path.len() + what.len() + 8);
+        for (path, what) in words.take(fitting(lengths, VIOLATIONS_BYTES_MAX)) {
+            details.add_bad_request_violation(path, what);
+        }
+    }
+    details.set_error_info(code.as_str(), DOMAIN, metadata);
+    Status::with_error_details(grpc_code(code), detail, details)
+}
+
+/// Returns how many of the first `lengths` fit into `bytes_max`.
+fn fitting(lengths: impl Iterator<Item = usize>, bytes_max: usize) -> usize {
+    let mut sum = 0;
+    lengths
+        .take_while(|length| {
+            sum += length;
+            sum <= bytes_max
+        })
+        .count()
+}
+
+/// Shortens a message so that it fits into a header.
+fn shortened(detail: &str) -> String {
+    match detail.len() > MESSAGE_BYTES_MAX {
+        true => format!("{}…", &detail[..detail.floor_char_boundary(MESSAGE_BYTES_MAX)]),
+        false => detail.to_owned(),
+    }
+}
+
+/// Converts a status to an error. A status without a BlockDB code comes from the connection or from a proxy.
+pub fn error_of(status: &Status) -> Error {
+    let details = status.get_error_details();
+    let info = details.error_info().filter(|info| info.domain == DOMAIN);
+    let Some((code, info)) = info.and_then(|info| Some((Code::parse(&info.reason)?, info))) else {
+        let words = words(status);
+        return match words.contains(MALFORMED) {
+            // A repeated call would get the same answer.
+            true => Error::new(Code::Internal, format!("the response was malformed: {words}")),
+            false if words.contains(CUT_OFF) => Error::new(
+                own_code(status.code()),
+                "the connection ended during the call; the server, or the process that has the folder open, may have \
+                 stopped",
+            ),
+            false => Error::new(own_code(status.code()), words),
+        };
+    };
+    let errors = info.metadata.get(ERRORS).map(|text| serde_json::from_str::<Vec<Violation>>(text));
+    let errors = errors.and_then(Result::ok).unwrap_or_default();
+    let detail = status.message();
+    let number = |key: &str| info.metadata.get(key)?.parse().ok();
+    let (reason, stop) = match info.metadata.get(REASON) {
+        Some(word) => {
+            let stop = number(INSERTED).map(|inserted| BulkStop { item: number(ITEM), inserted });
+            (Reason::parse(word), stop)
+        }
+        None => (released::reason(code, detail), released::bulk_stop(detail)),
+    };
+    Error::new(code, detail).with_reason(reason).with_bulk_stop(stop).with_errors(errors)
+}
+
+/// Encodes an error as a `google.rpc.Status`, for answers with several results.
+pub fn encode_error(error: &Error) -> Bytes {
+    Bytes::copy_from_slice(status_of(error).details())
+}
+
+/// Decodes an error of an answer with several results.
+pub fn decode_error(details: Bytes) -> Error {
+    match pb::Status::decode(details.clone()) {
+        Ok(status) => error_of(&Status::with_details(status.code.into(), status.message, details)),
+        Err(error) => Error::new(Code::Internal, format!("the response was malformed: {error}")),
+    }
+}
+
+/// Whether the server does not know the method of a call, because it is of an earlier version.
+pub fn is_unknown_method(status: &Status) -> bool {
+    status.code() == tonic::Code::Unimplemented && !is_of_server(status)
+}
+
+/// Whether the status is an error of a BlockDB server, and not of the connection or a proxy.
+pub fn is_of_server(status: &Status) -> bool {
+    let details = status.get_error_details();
+    details.error_info().is_some_and(|info| info.domain == DOMAIN)
+}
+
+/// The text of the HTTP/2 library for an answer that violates the protocol.
+const MALFORMED: &str = "unspecific protocol error detected";
+/// The text of the HTTP library for an answer whose connection was lost.
+const CUT_OFF: &str = "error reading a body from connection";
+
+/// Returns the text of a status without a BlockDB code, with its causes.
+fn words(status: &Status) -> String {
+    let mut words = match status.message() {
+        "" => format!("the server responded with {}", status.code()),
+        message => message.to_owned(),
+    };
+    let mut source = std::error::Error::source(status);
+    while let Some(cause) = source {
+        let cause_words = cause.to_string();
+        if !words.contains(&cause_words) {
+            words += &format!(": {cause_words}");
+        }
+        source = cause.source();
+    }
+    words
+}
+
+/// The status of a request to `url` that failed without an answer. [`is_lasting`] tells whether waiting can help.
+pub fn of_connection(url: &str, error: StdError) -> Status {
+    let (code, text) = explain(url, &Status::from_error(error));
+    Status::new(code, text)
+}
+
+/// The source of a status if the request was not sent.
+#[derive(Debug)]
+struct Unsent;
+
+impl fmt::Display for Unsent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the request was not sent")
+    }
+}
+
+impl std::error::Error for Unsent {}
+
+/// Whether a request to a server without an address was not sent, because no connection could be opened.
+pub fn is_unsent(status: &Status) -> bool {
+    std::error::Error::source(status).is_some_and(|source| source.is::<Unsent>())
+}
+
+/// The status of a request to a server without an address that failed without an answer.
+pub fn of_dialled(error: &(dyn std::error::Error + 'static)) -> Status {
+    let mut source = Some(error);
+    while let Some(cause) = source {
+        // No connection could be opened.
+        if let Some(own) = cause.downcast_ref::<Error>() {
+            let mut status = status_of(own);
+            status.set_source(Arc::new(Unsent));
+            return status;
+        }
+        source = cause.source();
+    }
+    let detail = format!("the process that had the database open has ended: {error}");
+    Status::new(tonic::Code::Unavailable, detail)
+}
+
+/// Describes a request to `url` that failed without an answer: the address, the first cause, and what to do.
+pub fn explain(url: &str, status: &Status) -> (tonic::Code, String) {
+    let mut cause = status.message().to_owned();
+    let mut source = std::error::Error::source(status);
+    while let Some(inner) = source {
+        cause = inner.to_string();
+        source = inner.source();
+    }
+    let is_closed = ["closed", "reset", "broken pipe"].iter().any(|word| cause.contains(word));
+    let (code, advice) = match advice(url, &cause) {
+        Some(advice) => (LASTING, advice),
+        None if cause.contains("refused") => (status.code(), listening(url)),
+        None if is_closed => (status.code(), closed(url)),
+        None => (status.code(), String::new()),
+    };
+    (code, format!("cannot use {url}: {cause}{advice}"))
+}
+
+/// The gRPC code of errors that stay until someone changes the address, the certificates or the server.
+const LASTING: tonic::Code = tonic::Code::FailedPrecondition;
+
+/// Whether a status without a BlockDB code will not change while the client waits.
+pub fn is_lasting(status: &Status) -> bool {
+    status.code() == LASTING && !is_of_server(status)
+}
+
+/// Advice for lasting errors, whose texts name only the symptom.
+fn advice(url: &str, cause: &str) -> Option<String> {
+    let address = url.split_once("://").map_or(url, |(_, address)| address);
+    let has = |symptom: &str| cause.contains(symptom);
+    Some(if has("InvalidContentType") {
+        format!("; the server has no TLS: use http://{address}")
+    } else if has("frame with invalid size") {
+        format!("; the server has TLS, or is not a BlockDB server: use https://{address}")
+    } else if has("UnknownIssuer") {
+        "; give the certificate of the server's authority: `ca`, --ca or BLOCKDB_CA".to_owned()
+    } else if has("CertificateRequired") {
+        "; the server needs a client certificate: set BLOCKDB_CLIENT_CERTIFICATE and BLOCKDB_CLIENT_KEY"
+            .to_owned()
+    } else if has("failed to lookup address") {
+        "; check the name of the server".to_owned()
+    } else if has("certificate") {
+        String::new()
+    } else {
+        return None;
+    })
+}
+
+/// Advice if no process listens at `url`.
+fn listening(url: &str) -> String {
+    let after_host = url.rsplit([']', '/']).next().unwrap_or_default();
+    match after_host.contains(':') {
+        true => "; check the address, and that the server is running".to_owned(),
+        false => format!("; the address has no port, and servers use 7420 by default: {url}:7420"),
+    }
+}
+
+/// The possible reasons of a server at `url` for closing a connection.
+fn closed(url: &str) -> String {
+    let reasons = "; the server has ended, or has too many connections (`limits.connections_per_address_max`)";
+    match url.strip_prefix("http://") {
+        Some(address) => format!("{reasons}; if it has TLS, use https://{address}"),
+        None => reasons.to_owned(),
+    }
+}
+
+fn grpc_code(code: Code) -> tonic::Code {
+    use tonic::Code as Grpc;
+    match code {
+        Code::InvalidArgument | Code::SchemaViolation => Grpc::InvalidArgument,
+        Code::Unauthenticated => Grpc::Unauthenticated,
+        Code::PermissionDenied | Code::ReadOnly => Grpc::PermissionDenied,
+        Code::NotFound | Code::CollectionNotFound | Code::Erased => Grpc::NotFound,
+        Code::DuplicateKey | Code::CollectionExists => Grpc::AlreadyExists,
+        Code::Conflict | Code::Deadlock | Code::LockTimeout | Code::TransactionExpired => {
+            Grpc::Aborted
+        }
+        Code::PreconditionFailed | Code::Retained => Grpc::FailedPrecondition,
+        Code::TooLarge => Grpc::OutOfRange,
+        Code::RateLimited | Code::StorageFull => Grpc::ResourceExhausted,
+        Code::IntegrityViolation | Code::Corrupt => Grpc::DataLoss,
+        Code::Unsupported => Grpc::Unimplemented,
+        Code::Timeout => Grpc::DeadlineExceeded,
+        Code::StorageFailed | Code::Internal => Grpc::Internal,
+        Code::NotLeader | Code::Unavailable | Code::Closed | Code::Locked | Code::Unverified => {
+            Grpc::Unavailable
+        }
+        // A test requires a row for each code.
+        _ => Grpc::Unknown,
+    }
+}
+
+/// Converts the code of a status that comes from the connection or a proxy, and not from a BlockDB server.
+fn own_code(code: tonic::Code) -> Code {
+    use tonic::Code as Grpc;
+    match code {
+        Grpc::InvalidArgument | Grpc::OutOfRange => Code::InvalidArgument,
+        Grpc::Unauthenticated => Code::Unauthenticated,
+        Grpc::PermissionDenied => Code::PermissionDenied,
+        Grpc::ResourceExhausted => Code::RateLimited,
+        Grpc::Unimplemented => Code::Unsupported,
+        Grpc::DeadlineExceeded => Code::Timeout,
+        // Connection errors have several gRPC codes. A BlockDB server always sends its own code too.
+        _ => Code::Unavailable,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The bytes of the headers that carry a status.
+    fn header_bytes(status: &Status) -> usize {
+        let mut headers = tonic::metadata::MetadataMap::new().into_headers();
+        status.add_header(&mut headers).unwrap();
+        headers.iter().map(|(name, value)| name.as_str().len() + value.len() + 32).sum()
+    }
+
+    #[test]
+    fn every_error_round_trips_through_a_grpc_status() {
+        let rule = |path: &str| Violation {
+            path: path.to_owned(),
+            rule: "minimum 0".to_owned(),
+            found: "-1".to_owned(),
+        };
+        assert!(Code::ALL.iter().all(|code| grpc_code(*code) != tonic::Code::Unknown));
+        for code in Code::ALL.iter().filter(|code| code.http_status() > 0) {
+            let sent = Error::new(*code, "what happened").with_errors(vec![rule("a.b"), rule("")]);
+            let got = error_of(&status_of(&sent));
+            assert_eq!((got.code(), got.detail()), (*code, "what happened"));
+            assert_eq!(got.errors(), sent.errors());
+            let got = decode_error(encode_error(&sent));
+            assert_eq!((got.code(), got.to_string()), (*code, sent.to_string()));
+            assert_eq!(got.errors(), sent.errors());
+        }
+        let many = Error::new(Code::SchemaViolation, "no").with_errors(vec![rule("a.b"); 1000]);
+        let long = Error::new(Code::Internal, "ä".repeat(5000)).with_errors(vec![rule("ä"); 1000]);
+        for sent in [many, long] {
+            let status = status_of(&sent);
+            assert!(header_bytes(&status) < 8192, "{}", header_bytes(&status));
+            assert!((10..1000).contains(&error_of(&status).errors().len()));
+        }
+        let corrupt = Error::corrupt(std::path::Path::new("x.dat"), 7, "bent");
+        assert_eq!(error_of(&status_of(&corrupt)).to_string(), corrupt.to_string());
+        let lost = error_of(&Status::unavailable("connection refused"));
+        assert_eq!((lost.code(), lost.retryable()), (Code::Unavailable, true));
+        let cut = error_of(&Status::unknown(format!("h2 protocol error: {CUT_OFF}")));
+        assert!(cut.detail().starts_with("the connection ended during the call"), "{cut}");
+        let malformed = "h2 protocol error: http2 error: unspecific protocol error detected";
+        let malformed = error_of(&Status::internal(malformed));
+        assert_eq!((malformed.code(), malformed.retryable()), (Code::Internal, false));
+    }
+
+    #[test]
+    fn a_reason_survives_rewording_and_the_wire_but_not_a_reduction() {
+        let stop = BulkStop { item: Some(3), inserted: 2 };
+        for reason in Reason::ALL.iter().copied().filter(|it| it.code().http_status() > 0) {
+            let sent = Error::because(reason, "why").ending_bulk(stop).within("line 1").again();
+            let sent = sent.with_code(reason.code());
+            for got in [error_of(&status_of(&sent)), decode_error(encode_error(&sent))] {
+                assert_eq!((got.reason(), got.bulk_stop()), (Some(reason), Some(stop)));
+                assert_eq!(got.without_bulk_stop().detail(), "line 1: why");
+            }
+            let reduced = sent.reduced_to("no");
+            assert_eq!((reduced.reason(), reduced.bulk_stop()), (None, Some(stop)));
+            assert_eq!(sent.with_code(Code::Internal).reason(), None);
+        }
+    }
+
+    #[test]
+    fn only_the_text_of_a_server_without_reasons_is_read() {
+        let text = "the archive a is not available: no answer";
+        let received = |word: Option<&str>| {
+            let metadata = word.map(|word| (REASON.to_owned(), word.to_owned()));
+            let metadata: HashMap<_, _> = metadata.into_iter().collect();
+            let details = ErrorDetails::with_error_info("unavailable", DOMAIN, metadata);
+            error_of(&Status::with_error_details(tonic::Code::Unavailable, text, details))
+        };
+        assert_eq!(received(None).reason(), Some(Reason::ArchiveUnavailable));
+        let newer = received(Some("of_a_later_release"));
+        assert_eq!((newer.code(), newer.reason()), (Code::Unavailable, None));
+        assert_eq!(error_of(&status_of(&Error::new(Code::Unavailable, text))).reason(), None);
+    }
+
+    #[test]
+    fn an_error_of_a_connection_names_the_address_to_use() {
+        let told = |url: &str, cause: &str| explain(url, &Status::unavailable(cause)).1;
+        for (url, cause, advice) in [
+            ("https://a:1", "received corrupt message of type InvalidContentType", "http://a:1"),
+            ("http://a:1", "connection error detected: frame with invalid size", "https://a:1"),
+            ("http://a", "Connection refused (os error 111)", "http://a:7420"),
+            ("http://[::1]", "Connection refused (os error 111)", "http://[::1]:7420"),
+            ("http://a:1", "Connection refused (os error 111)", "is running"),
+            ("http://a:1", "stream closed because of a broken pipe", "https://a:1"),
+            ("https://a:1", "connection reset", "(`limits.connections_per_address_max`)"),
+        ] {
+            let text = told(url, cause);
+            assert!(text.contains(url) && text.ends_with(advice), "{text}");
+        }
+    }
+}

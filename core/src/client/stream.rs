@@ -1,0 +1,158 @@
+//! Iterators over streamed answers. The next message is read when the previous one is used up. The
+//! flow-control window limits how much the server sends ahead.
+
+pub(super) mod resuming;
+
+use std::sync::Arc;
+
+use blockdb_proto::{Message, v1};
+use tokio::time::Instant;
+use tonic::{Response, Status, Streaming};
+
+use crate::api::place::LogBound;
+use crate::api::record::Record;
+use crate::client::routes::Destination;
+use crate::client::status::error_of;
+use crate::client::transport::{Client, Repeat, Transport};
+use crate::client::wire;
+use crate::error::{Error, Result};
+use crate::host::quick::QUICK_RECORDS_MAX;
+use crate::query::Tally;
+use crate::shard::state::is_elsewhere;
+
+/// A result with a small limit is read at once up to this size. This is more than a page of the bindings, so that their
+/// first page waits only once.
+const AT_ONCE_BYTES: usize = 2 << 20;
+
+/// Iterates over the records that a server sends.
+pub struct RecordStream {
+    transport: Arc<Transport>,
+    /// `None` after the last message.
+    stream: Option<Streaming<v1::Records>>,
+    ready: std::vec::IntoIter<v1::Record>,
+    /// What a query has left out, from the last message.
+    left_out: Vec<v1::LeftOut>,
+    tally: Option<Tally>,
+    /// The records until the limit of a query with a tally.
+    left: Option<u64>,
+    /// The error that follows the records that are ready.
+    failed: Option<Error>,
+    /// The state that the server reads, once it has named it.
+    snapshot: Option<v1::Place>,
+    /// Whether the first message has confirmed `skip`.
+    has_skipped: bool,
+}
+
+impl RecordStream {
+    /// Makes a call and waits for the first records, or for all if their `limit` is small. The other arguments are those of
+    /// [`Transport::call`]. The server may search for long, or wait for locks, so only the beginning of the answer has a time limit.
+    pub fn begin<F>(
+        transport: &Arc<Transport>,
+        repeat: Repeat,
+        to: Destination,
+        limit: Option<u64>,
+        ask: impl Fn(Client) -> F + Send + Sync + 'static,
+    ) -> Result<Self>
+    where
+        F: Future<Output = Result<Response<Streaming<v1::Records>>, Status>> + Send + 'static,
+    {
+        let deadline = transport.deadline();
+        let is_short = limit.is_some_and(|limit| limit <= QUICK_RECORDS_MAX);
+        let (first, stream, failed) = transport.complete(|transport| async move {
+            let mut stream = transport.call(deadline, repeat, &to, &ask).await?;
+            let mut first = v1::Records::default();
+            loop {
+                let next = match stream.message().await.map_err(|status| error_of(&status)) {
+                    Ok(Some(next)) => next,
+                    // The collection has moved after the response began, so the node could not forward the call any more.
+                    Err(error)
+                        if first.records.is_empty()
+                            && repeat == Repeat::Safe
+                            && is_elsewhere(&error)
+                            && Instant::now() < deadline =>
+                    {
+                        stream = transport.call(deadline, repeat, &to, &ask).await?;
+                        first = v1::Records::default();
+                        continue;
+                    }
+                    Err(error) if first.records.is_empty() => return Err(error),
+                    ended => return Ok((first, None, ended.err())),
+                };
+                first.records.extend(next.records);
+                first.left_out.extend(next.left_out);
+                first.snapshot = first.snapshot.or(next.snapshot);
+                first.has_skipped |= next.has_skipped;
+                if !is_short || first.encoded_len() > AT_ONCE_BYTES {
+                    return Ok((first, Some(stream), None));
+                }
+            }
+        })?;
+        Ok(RecordStream {
+            transport: transport.clone(),
+            stream,
+            ready: first.records.into_iter(),
+            left_out: first.left_out,
+            tally: None,
+            left: None,
+            failed,
+            snapshot: first.snapshot,
+            has_skipped: first.has_skipped,
+        })
+    }
+
+    /// Fails if the server has ignored the `skip` of the query. A result without records is right in either case.
+    pub fn check_skipped(&self, skip: u64) -> Result<()> {
+        wire::check_skipped(skip, self.has_skipped || self.ready.as_slice().is_empty())
+    }
+
+    /// Whether all records have arrived.
+    pub fn is_complete(&self) -> bool {
+        self.stream.is_none() && self.failed.is_none()
+    }
+
+    /// The state that the server reads. `None` until the server has named it, which earlier versions never do.
+    pub fn snapshot(&self) -> Result<Option<LogBound>> {
+        self.snapshot.clone().map(|place| wire::read_place(Some(place))).transpose()
+    }
+
+    /// Passes what a query with this `limit` has left out to `tally`.
+    pub fn tallying(mut self, tally: Option<Tally>, limit: Option<u64>) -> Self {
+        wire::read_left_out(std::mem::take(&mut self.left_out), tally.as_ref());
+        RecordStream { left: limit.filter(|_| tally.is_some()), tally, ..self }
+    }
+
+    fn fetch(&mut self) -> Result<Option<v1::Records>> {
+        let Some(mut stream) = self.stream.take() else {
+            return self.failed.take().map_or(Ok(None), Err);
+        };
+        let (message, stream) =
+            self.transport.wait(async move { (stream.message().await, stream) });
+        let mut message = message.map_err(|status| error_of(&status))?;
+        let left_out = message.as_mut().map(|message| std::mem::take(&mut message.left_out));
+        wire::read_left_out(left_out.unwrap_or_default(), self.tally.as_ref());
+        if let Some(snapshot) = message.as_mut().and_then(|message| message.snapshot.take()) {
+            self.snapshot = Some(snapshot);
+        }
+        self.stream = message.is_some().then_some(stream);
+        Ok(message)
+    }
+}
+
+impl Iterator for RecordStream {
+    type Item = Result<Record>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        loop {
+            if let Some(record) = self.ready.next() {
+                self.left = self.left.map(|left| left.saturating_sub(1));
+                // A caller that has set a limit does not ask for the end.
+                let end = if self.left == Some(0) { self.fetch() } else { Ok(None) };
+                return Some(end.and_then(|_| wire::read_record(record)));
+            }
+            match self.fetch() {
+                Ok(records) => self.ready = records?.records.into_iter(),
+                Err(error) => return Some(Err(error)),
+            }
+        }
+    }
+}

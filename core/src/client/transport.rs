@@ -1,0 +1,393 @@
+//! Calls to a server, or to several nodes of one cluster. They have a small runtime of their own, so that callers need
+//! none. `waiting.rs` describes how a caller waits.
+
+pub mod call_stream;
+mod calls;
+pub(super) mod driver;
+pub(super) mod gathered;
+#[cfg(test)]
+#[cfg(not(explored))]
+mod tests;
+
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use blockdb_proto::v1::block_db_client::BlockDbClient;
+use parking_lot::Mutex;
+use tokio::runtime::{EnterGuard, Handle};
+use tokio::sync::watch;
+use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::{Instant, sleep, timeout};
+use tonic::service::interceptor::InterceptedService;
+
+use crate::client::connections::Connections;
+use crate::client::dialing::Dial;
+use crate::client::identity::{Identity, split_database};
+use crate::client::lanes::Writes;
+use crate::client::reads::{Reads, Spread};
+use crate::client::routes::{Destination, Routes};
+use crate::client::security::{Credentials, Security};
+use crate::client::status::error_of;
+use crate::error::{Code, Error, Result};
+use crate::host::backoff::Backoff;
+use crate::limits::MESSAGE_BYTES_MAX;
+
+use driver::Driver;
+
+/// The generated client of the gRPC service.
+pub type Client = BlockDbClient<InterceptedService<Connections, Credentials>>;
+
+/// A boxed future.
+pub(super) type Act<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+
+/// `calling!(method, request)` is a function that makes the gRPC call `method` once.
+macro_rules! calling {
+    ($method:ident, $request:expr) => {{
+        let request = $request;
+        move |mut client: $crate::client::transport::Client| {
+            let request = $crate::client::inside::request(request.clone());
+            async move { client.$method(request).await }
+        }
+    }};
+}
+pub(super) use calling;
+
+/// `ask!(transport, repeat, method, request)` makes the gRPC call `method`.
+macro_rules! ask {
+    ($transport:expr, $repeat:expr, $method:ident, $request:expr) => {{
+        use $crate::client::routes::Destination;
+        use $crate::client::transport::calling;
+        $transport.ask(
+            $transport.deadline(),
+            $repeat,
+            Destination::CURRENT,
+            calling!($method, $request),
+        )
+    }};
+}
+pub(super) use ask;
+
+/// `read!(transport, name, method, request)` makes a gRPC call that only reads the collection `name`, outside of
+/// transactions. Any node of a cluster may answer it if the client has set how new the data must be.
+macro_rules! read {
+    ($transport:expr, $name:expr, $method:ident, $request:expr) => {{
+        use $crate::client::transport::{Repeat, calling};
+        $transport.ask(
+            $transport.deadline(),
+            Repeat::Safe,
+            $transport.reader_of($name),
+            calling!($method, $request),
+        )
+    }};
+}
+pub(super) use read;
+
+/// The first pause before a call is repeated.
+pub(super) const PAUSE_MIN: Duration = Duration::from_millis(10);
+const PAUSES: Backoff = Backoff::new(PAUSE_MIN, Duration::from_millis(500));
+/// How long connecting waits for the other addresses of a client, to compare their databases. Nodes in one place answer
+/// within this time, and a machine that has vanished delays the first call only by this.
+const COMPARED_WITHIN: Duration = Duration::from_millis(100);
+
+/// Whether a call may be repeated after a temporary error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Repeat {
+    /// The call has one effect, even if the server receives it several times.
+    Safe,
+    /// The call may be repeated as long as no connection could be opened to send it. After that it is like `Never`. Clients of
+    /// a shared folder need this while another process takes it over.
+    UntilSent,
+    /// Like `UntilSent`, but the answer may take any time. Pings notice a server that does not respond.
+    UntilSentWithoutLimit,
+    /// The server may have executed the call, and a repetition would have another effect.
+    Never,
+}
+
+/// The connections to one server, or to several nodes of one cluster.
+#[derive(Debug)]
+pub struct Transport {
+    /// Owns the runtime, and decides which thread runs it.
+    pub(super) driver: Driver,
+    /// The connections to each address.
+    connections: Vec<Connections>,
+    /// Checks that all addresses serve the same database.
+    pub(super) identity: Arc<Identity>,
+    /// One gRPC client for each address, in the order of `connections`.
+    clients: Vec<Client>,
+    /// The clients for reads that any node may answer. Empty if the leader answers all reads.
+    readers: Vec<Client>,
+    /// Chooses the node for each read that any node may serve.
+    spread: Spread,
+    /// Index of the address that calls go to: the last one that worked, or that of the leader if an answer
+    /// named it.
+    current: AtomicUsize,
+    /// Calls on a collection go to the leader of its group instead, if it is known.
+    routes: Routes,
+    /// The timeout of a call, including its retries.
+    timeout: Duration,
+    /// True once the transport is closed.
+    closed: watch::Sender<bool>,
+    /// A server without an address.
+    server: Option<Arc<dyn Dial>>,
+    /// Each call names those that were given up.
+    pub(super) writes: Arc<Writes>,
+}
+
+impl Transport {
+    /// Prepares connections to `urls`, which are separated by commas. They are opened by the first call.
+    pub fn new(
+        urls: &str,
+        timeout: Duration,
+        reads: Option<Reads>,
+        security: &Security,
+    ) -> Result<Transport> {
+        let (urls, named) = split_database(urls)?;
+        let has_others = urls.contains(',');
+        let identity = Arc::new(Identity::new(has_others, named));
+        let connect = |url: &str| {
+            Connections::new(url.trim(), timeout, has_others, security, identity.clone())
+        };
+        let connections = urls.split(',').map(connect).collect::<Result<Vec<_>>>()?;
+        let spread = Spread::new(urls);
+        let credentials = security.credentials();
+        Transport::over(connections, identity, spread, timeout, reads, credentials, None)
+    }
+
+    /// Prepares connections to a server without an address.
+    pub fn dialing(server: Arc<dyn Dial>, timeout: Duration) -> Result<Transport> {
+        let identity = Arc::new(Identity::new(false, None));
+        let connections = vec![Connections::dialing(&server, identity.clone())];
+        let spread = Spread::new("");
+        let credentials = Credentials::default();
+        Transport::over(connections, identity, spread, timeout, None, credentials, Some(server))
+    }
+
+    fn over(
+        connections: Vec<Connections>,
+        identity: Arc<Identity>,
+        spread: Spread,
+        timeout: Duration,
+        reads: Option<Reads>,
+        credentials: Credentials,
+        server: Option<Arc<dyn Dial>>,
+    ) -> Result<Transport> {
+        let clients_with = |credentials: Credentials| {
+            connections.iter().map(|each| client(each, credentials.clone())).collect()
+        };
+        let mark = reads.map(|reads| spread.mark(reads)).transpose()?;
+        let readers = mark.map(|mark| clients_with(credentials.clone().reading(mark)));
+        let writes = credentials.writes.clone();
+        let clients = clients_with(credentials);
+        Ok(Transport {
+            driver: Driver::start()?,
+            connections,
+            identity,
+            clients,
+            readers: readers.unwrap_or_default(),
+            spread,
+            current: AtomicUsize::new(0),
+            routes: Routes::default(),
+            timeout,
+            closed: watch::Sender::new(false),
+            server,
+            writes,
+        })
+    }
+
+    /// Fails if an address has another database than the one that has answered first. An address that does not answer
+    /// soon is not waited for, because its first call is checked too.
+    pub fn compare_databases(&self) -> Result<()> {
+        if !self.identity.is_compared() {
+            return Ok(());
+        }
+        let all = self.connections.clone();
+        let compared = self.wait(async move {
+            let mut comparing: JoinSet<_> = all.into_iter().map(Connections::compare).collect();
+            let all_compared = async {
+                while let Some(compared) = comparing.join_next().await {
+                    // A comparison that panicked shows nothing.
+                    compared.unwrap_or(Ok(()))?;
+                }
+                Ok(())
+            };
+            timeout(COMPARED_WITHIN, all_compared).await
+        });
+        compared.unwrap_or(Ok(())).map_err(|status| error_of(&status))
+    }
+
+    /// Refuses further calls, and ends waiting feeds.
+    pub fn close(&self) -> Result<()> {
+        self.closed.send_replace(true);
+        self.server.as_ref().map_or(Ok(()), |server| server.close())
+    }
+
+    /// Whether the server is another process of this machine.
+    pub fn is_local(&self) -> bool {
+        self.server.is_some()
+    }
+
+    /// The server, if it is another process of this machine.
+    pub fn local_server(&self) -> Option<&dyn Dial> {
+        self.server.as_deref()
+    }
+
+    /// Whether another server continues if the one in use ends. It does not know open transactions.
+    pub fn has_successors(&self) -> bool {
+        self.addresses() > 1 || self.is_local()
+    }
+
+    /// Reports when the transport is closed.
+    pub fn closing(&self) -> watch::Receiver<bool> {
+        self.closed.subscribe()
+    }
+
+    /// Returns `closed` once [`Transport::close`] was called.
+    pub fn check_open(&self) -> Result<()> {
+        match *self.closed.borrow() {
+            true => Err(Error::new(Code::Closed, "the connection was closed")),
+            false => Ok(()),
+        }
+    }
+
+    /// Runs `future` to its end and blocks this thread meanwhile. The thread may belong to another runtime.
+    pub fn wait<T, F>(&self, future: F) -> T
+    where
+        T: Send + 'static,
+        F: Future<Output = T> + Send + 'static,
+    {
+        boxed(future, |future| self.finish(future))
+    }
+
+    /// [`Transport::wait`] for a boxed future. It is compiled once. Compiled for each gRPC method, it would add a
+    /// megabyte to every app.
+    pub(super) fn finish(&self, future: Act<()>) {
+        let _need = self.driver.need();
+        if Handle::try_current().is_err() {
+            return self.driver.handle().block_on(future);
+        }
+        let (give, take) = mpsc::sync_channel(1);
+        self.leave(async move {
+            future.await;
+            // The receiver still exists, because its thread is blocked until this message.
+            let _ = give.send(());
+        });
+        take.recv()
+            .expect("the runtime lives as long as the transport, and the future does not panic");
+    }
+
+    /// True if reads are distributed over the nodes of a cluster.
+    pub fn is_spread(&self) -> bool {
+        !self.readers.is_empty()
+    }
+
+    /// The destination of a call on `collection` that a leader has to answer.
+    pub fn leader_of(&self, collection: &str) -> Destination {
+        self.routes.destination(collection, false)
+    }
+
+    /// The destination of a call that only reads `collection`, outside of transactions.
+    pub fn reader_of(&self, collection: &str) -> Destination {
+        self.routes.destination(collection, self.is_spread())
+    }
+
+    /// The group of `collection`, if the cluster has several groups and an answer has named it.
+    pub fn group_of(&self, collection: &str) -> Option<u32> {
+        self.routes.group(collection)
+    }
+
+    /// The number of addresses.
+    pub fn addresses(&self) -> usize {
+        self.clients.len()
+    }
+
+    /// The index of the address that calls go to.
+    pub fn at(&self) -> usize {
+        self.current.load(Ordering::Relaxed)
+    }
+
+    /// Sends further calls to the address after index `at`, unless another call has already changed the
+    /// address.
+    pub fn move_on(&self, at: usize) {
+        let next = (at + 1) % self.clients.len();
+        let _ = self.current.compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);
+    }
+
+    /// Gives futures on this thread the clock of the runtime.
+    pub fn enter(&self) -> EnterGuard<'_> {
+        self.driver.handle().enter()
+    }
+
+    /// Starts a task of the runtime.
+    pub fn spawn(&self, task: Act<()>) -> JoinHandle<()> {
+        self.driver.handle().spawn(task)
+    }
+
+    /// Pauses, by the clock of the runtime.
+    pub fn pause(&self, length: Duration) {
+        self.wait(async move { sleep(length).await });
+    }
+
+    /// The time, by the clock of the runtime.
+    pub fn now(&self) -> Instant {
+        let _context = self.enter();
+        Instant::now()
+    }
+
+    /// Timeout of a call, including its repetitions.
+    pub fn timeout(&self) -> Duration {
+        self.timeout
+    }
+
+    /// When a call that begins now has to end.
+    pub fn deadline(&self) -> Instant {
+        self.now() + self.timeout
+    }
+
+    /// Runs `future` in the background.
+    pub fn leave(&self, future: impl Future<Output = ()> + Send + 'static) {
+        self.spawn(Box::pin(future));
+    }
+
+    /// The error for a call without an answer at its deadline.
+    pub fn too_late(&self) -> Error {
+        let detail = format!(
+            "no response within {} ms; the server may have executed the call",
+            self.timeout.as_millis()
+        );
+        Error::new(Code::Timeout, detail)
+    }
+}
+
+/// Returns the output of `future`, which `finish` runs to its end.
+pub(super) fn boxed<T: Send + 'static>(
+    future: impl Future<Output = T> + Send + 'static,
+    finish: impl FnOnce(Act<()>),
+) -> T {
+    let output = Arc::new(Mutex::new(None));
+    let given = output.clone();
+    finish(Box::pin(async move {
+        let output = future.await;
+        *given.lock() = Some(output);
+    }));
+    output.lock().take().expect("it has finished")
+}
+
+/// Whether an error is temporary: caused by the connection or the server's current state, and not by the call.
+pub fn is_passing(error: &Error) -> bool {
+    let codes = [Code::Unavailable, Code::NotLeader, Code::RateLimited, Code::Timeout];
+    codes.contains(&error.code())
+}
+
+/// The error for an answer that ended too early.
+pub fn broken(what: &str) -> Error {
+    Error::new(Code::Unavailable, format!("the connection ended before {what} was complete"))
+}
+
+fn client(connections: &Connections, credentials: Credentials) -> Client {
+    BlockDbClient::with_interceptor(connections.clone(), credentials)
+        .max_decoding_message_size(MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(MESSAGE_BYTES_MAX)
+}

@@ -1,0 +1,378 @@
+//! Verified reads from a server. The server sends leaves and proofs. They are checked here, with the keys in
+//! this client's configuration and with the remembered checkpoint of the log.
+
+mod erased;
+
+use std::sync::Arc;
+
+use blockdb_proto::v1;
+use tonic::Streaming;
+
+use self::erased::Search;
+pub(super) use self::erased::Searched;
+use crate::api::engine::Records;
+use crate::api::leaves::{Opened, VerifiedLeaf, VerifiedLeaves};
+use crate::api::operation::proofs::{self, path_between};
+use crate::api::operation::{Control, perform};
+use crate::api::record::Record;
+use crate::api::trust::Trust;
+use crate::client::client::Remote;
+use crate::client::status::error_of;
+use crate::client::transport::{Repeat, calling};
+use crate::client::wire;
+use crate::document::{Document, Timestamp};
+use crate::error::{Code, Error, Result};
+use crate::host::suspension;
+use crate::proof::{
+    self, Checkpoint, LeafRef, Note, RangeProof, Receipt, TlogProof, VerifiedCheckpoint, batch,
+    decode_leaf,
+};
+
+/// Returns the newest revision of a key that the server has, after verifying that it is in the log.
+pub fn get(remote: &Remote, name: &str, key: &str, trust: &Trust) -> Result<Record> {
+    let sent = remote.transport.complete(|transport| {
+        let shared = remote.shared.clone();
+        let collection = name.to_owned();
+        let key = key.to_owned();
+        let request = v1::ProveRequest { collection, key, ..Default::default() };
+        async move { shared.prove(&transport, request).await }
+    })?;
+    let receipt = Receipt::decode(&sent.receipt)?;
+    let proof = TlogProof::parse(&receipt.proof)?;
+    // The call waits without a thread for the proof, which can take long, but not for the next steps.
+    let verified = suspension::blocking(|| observe(remote, name, &proof.checkpoint, trust))?;
+    let leaf = decode_leaf(&receipt.leaf)?;
+    let is_other = |found: &[u8]| found != key.as_bytes();
+    if leaf.key.is_some_and(is_other) || leaf.seq != proof.index {
+        return Err(not_for(key));
+    }
+    proof.verify(&proof::hash_leaf(&receipt.leaf), verified.checkpoint())?;
+    let opening = receipt.opening.ok_or_else(|| {
+        Error::new(Code::NotFound, format!("the document of {key:?} was erased; its proof remains"))
+    })?;
+    leaf.check_body(&opening.salt, &opening.body)?;
+    let record = record(name, &leaf, opening.body.into())?
+        .ok_or_else(|| violation(format!("the server's leaf for {key:?} is not a record")))?;
+    // The key can be in the body.
+    if record.key == key { Ok(record) } else { Err(not_for(key)) }
+}
+
+fn not_for(key: &str) -> Error {
+    violation(format!("the server's proof is not for the record {key:?}"))
+}
+
+/// Verifies a checkpoint that the server sent for this collection's log.
+pub(super) fn observe(
+    remote: &Remote,
+    name: &str,
+    note: &str,
+    trust: &Trust,
+) -> Result<Arc<VerifiedCheckpoint>> {
+    let origin = Checkpoint::parse_text(Note::parse(note)?.text())?.origin;
+    trust.require_log(&origin, name)?;
+    let path = |held: u64, shown: u64| path_between(remote, name, shown.min(held), shown.max(held));
+    Ok(trust.observe(&origin, note, path)?.checkpoint)
+}
+
+/// The record of a leaf with this body, which was checked.
+fn record(name: &str, leaf: &LeafRef<'_>, body: bytes::Bytes) -> Result<Option<Record>> {
+    if leaf.kind != proof::LeafKind::Record {
+        return Ok(None);
+    }
+    let (key, document) = leaf.key_and_document(&body)?;
+    Ok(Some(Record {
+        collection: name.to_owned(),
+        key: key.to_owned(),
+        seq: leaf.seq,
+        revision: leaf.revision.unwrap_or(1),
+        timestamp: Timestamp::from_micros(leaf.time_us),
+        schema: leaf.schema.filter(|version| *version > 0),
+        transaction: leaf.txn.map(crate::api::record::transaction_id),
+        actor: leaf.actor.map(str::to_owned),
+        document: Document::from_canonical(body.slice_ref(document))?,
+    }))
+}
+
+/// Returns all records of a range of the log, verified. The range ends at the current end of the log or before.
+pub fn scan(
+    remote: &Remote,
+    name: &str,
+    after: Option<u64>,
+    until: Option<u64>,
+    trust: &Arc<Trust>,
+) -> Result<Records> {
+    let first_seq = after.map_or(0, |after| after.saturating_add(1));
+    // If the call ran again, it would find another end of the log.
+    let scan = suspension::blocking(|| begin_within(remote, name, first_seq, until, trust))?;
+    let Some(mut scan) = scan else { return Ok(Box::new(std::iter::empty())) };
+    let runs = std::iter::from_fn(move || scan.run(records));
+    Ok(Box::new(runs.flat_map(|run| {
+        let (records, error) = match run {
+            Ok(records) => (records, None),
+            Err(error) => (Vec::new(), Some(error)),
+        };
+        records.into_iter().map(Ok).chain(error.map(Err))
+    })))
+}
+
+/// Returns the leaves from `first_seq` up to `end_seq`, which must not be beyond the end of a verified checkpoint.
+pub fn leaves(
+    remote: &Remote,
+    name: &str,
+    first_seq: u64,
+    end_seq: u64,
+    trust: &Arc<Trust>,
+) -> Result<VerifiedLeaves> {
+    if first_seq >= end_seq {
+        return Ok(Box::new(std::iter::empty()));
+    }
+    let mut scan = begin(remote, name, first_seq, end_seq, trust)?;
+    Ok(Box::new(std::iter::from_fn(move || scan.run(owned))))
+}
+
+/// Passes the verified leaves of a range of the log `origin` to `visit`, message by message. The caller must look for the erasures of
+/// missing documents.
+pub(super) fn visit(
+    remote: &Remote,
+    (name, origin): (&str, &str),
+    seqs: std::ops::Range<u64>,
+    trust: &Arc<Trust>,
+    visit: &mut dyn FnMut(&[Opened<'_>]) -> Result<()>,
+) -> Result<()> {
+    if seqs.is_empty() {
+        return Ok(());
+    }
+    let mut scan = begin(remote, name, seqs.start, seqs.end, trust)?;
+    scan.check_same_log(&Checkpoint { origin: origin.to_owned(), ..scan.checkpoint.clone() })?;
+    while let Some(message) = scan.fetch()? {
+        visit(&scan.verify(&message)?)?;
+    }
+    Ok(())
+}
+
+/// Begins a scan that ends after `until`, or at the end of the log. Returns `None` if this range is empty.
+fn begin_within(
+    remote: &Remote,
+    name: &str,
+    first_seq: u64,
+    until: Option<u64>,
+    trust: &Arc<Trust>,
+) -> Result<Option<Scan>> {
+    // Only a signed checkpoint shows where the log ends. Otherwise, the server could leave out the last records.
+    let size = newest(remote, name, trust)?.checkpoint().size;
+    let end_seq = until.map_or(size, |until| until.saturating_add(1).min(size));
+    if first_seq < end_seq {
+        return begin(remote, name, first_seq, end_seq, trust).map(Some);
+    }
+    // The server refuses a range that begins after the end of the log.
+    request(remote, name, first_seq, first_seq)?;
+    Ok(None)
+}
+
+/// Requests and verifies a checkpoint of the whole log.
+pub(super) fn newest(
+    remote: &Remote,
+    name: &str,
+    trust: &Trust,
+) -> Result<Arc<VerifiedCheckpoint>> {
+    let checkpoint = proofs::Checkpoint { collection: name.to_owned(), last: false };
+    let signed = perform(remote, &checkpoint, &Control::default())?;
+    observe(remote, name, &wire::needed(signed.note, "note")?, trust)
+}
+
+/// Requests a range that is not empty, and verifies the checkpoint in the first message. The log must contain the range.
+fn begin(
+    remote: &Remote,
+    name: &str,
+    first_seq: u64,
+    end_seq: u64,
+    trust: &Arc<Trust>,
+) -> Result<Scan> {
+    let (first, stream) = request(remote, name, first_seq, end_seq)?;
+    let first = first.ok_or_else(|| missing(first_seq))?;
+    let note = wire::needed(first.checkpoint.clone(), "checkpoint")?;
+    let observed = suspension::blocking(|| observe(remote, name, &note, trust))?;
+    let checkpoint = observed.checkpoint().clone();
+    if checkpoint.size < end_seq {
+        return Err(missing(checkpoint.size));
+    }
+    Ok(Scan {
+        remote: remote.share(),
+        trust: trust.clone(),
+        is_paused: false,
+        search: None,
+        name: name.to_owned(),
+        checkpoint,
+        collection: None,
+        next_seq: first_seq,
+        end_seq,
+        stream: Some(stream),
+        message: Some(first),
+    })
+}
+
+/// Requests a range. Returns the first message, if there is one, and the stream of the others.
+fn request(
+    remote: &Remote,
+    name: &str,
+    first_seq: u64,
+    end_seq: u64,
+) -> Result<(Option<v1::ProvenLeaves>, Streaming<v1::ProvenLeaves>)> {
+    let request = v1::ProveRangeRequest { collection: name.to_owned(), first_seq, end_seq };
+    let to = remote.transport.leader_of(name);
+    let prove = calling!(prove_range, request);
+    let mut stream = remote.transport.ask(remote.transport.deadline(), Repeat::Safe, to, prove)?;
+    let (first, stream) = remote.transport.wait(async move { (stream.message().await, stream) });
+    Ok((first.map_err(|status| error_of(&status))?, stream))
+}
+
+/// The records among verified leaves.
+fn records(name: &str, leaves: Vec<Opened<'_>>) -> Result<Vec<Record>> {
+    let mut records = Vec::with_capacity(leaves.len());
+    for (leaf, opening) in leaves {
+        if let Some((_, body)) = opening {
+            records.extend(record(name, &leaf, body.clone())?);
+        }
+    }
+    Ok(records)
+}
+
+fn owned(_: &str, leaves: Vec<Opened<'_>>) -> Result<Vec<VerifiedLeaf>> {
+    let leaves = leaves.into_iter().map(|(leaf, opening)| VerifiedLeaf {
+        leaf: leaf.to_owned(),
+        opening: opening.map(|(salt, body)| (*salt, body.clone())),
+    });
+    Ok(leaves.collect())
+}
+
+/// A range of verified leaves, which arrives in several messages.
+struct Scan {
+    remote: Remote,
+    trust: Arc<Trust>,
+    /// Whether the stream was closed for a search for erasures, and has to be requested again.
+    is_paused: bool,
+    search: Option<Search>,
+    name: String,
+    checkpoint: Checkpoint,
+    /// The collection id, which must be the same in all leaves.
+    collection: Option<[u8; 16]>,
+    next_seq: u64,
+    /// The end of the requested range. The server must send exactly the leaves before it.
+    end_seq: u64,
+    stream: Option<Streaming<v1::ProvenLeaves>>,
+    message: Option<v1::ProvenLeaves>,
+}
+
+impl Scan {
+    /// Verifies the leaves of the next message.
+    fn verify<'m>(&mut self, message: &'m v1::ProvenLeaves) -> Result<Vec<Opened<'m>>> {
+        if message.first_seq != self.next_seq || message.leaves.is_empty() {
+            return Err(violation(format!("leaf {} is missing", self.next_seq)));
+        }
+        if message.leaves.len() as u64 > self.end_seq - self.next_seq {
+            return Err(violation(format!("the server sends leaves after {}", self.end_seq - 1)));
+        }
+        let hashes = batch::hash_leaves(message.leaves.iter().map(|proven| &proven.leaf[..]));
+        let mut opened: Vec<Opened<'m>> = Vec::with_capacity(message.leaves.len());
+        for (proven, seq) in message.leaves.iter().zip(self.next_seq..) {
+            let leaf = decode_leaf(&proven.leaf)?;
+            let collection = *self.collection.get_or_insert(leaf.collection);
+            if leaf.seq != seq || leaf.collection != collection {
+                return Err(violation(format!("leaf {seq} has a wrong position or collection")));
+            }
+            let opening = match (&proven.salt, &proven.body) {
+                (Some(salt), Some(body)) => {
+                    let salt = <&[u8; 16]>::try_from(&salt[..]).map_err(|_| {
+                        violation(format!("the salt of leaf {seq} has a wrong length"))
+                    })?;
+                    Some((salt, body))
+                }
+                _ => None,
+            };
+            opened.push((leaf, opening));
+        }
+        let with_body = || opened.iter().filter_map(|(leaf, opening)| Some((leaf, (*opening)?)));
+        let commitments =
+            batch::commitments(with_body().map(|(_, (salt, body))| (salt, &body[..])));
+        for ((leaf, (_, body)), commitment) in with_body().zip(commitments) {
+            leaf.check_commitment(&commitment, body)?;
+        }
+        let range = RangeProof {
+            left: wire::read_hashes(&message.left)?,
+            right: wire::read_hashes(&message.right)?,
+        };
+        let Checkpoint { size, root, .. } = &self.checkpoint;
+        proof::verify_range(self.next_seq, &hashes, *size, &range, root)?;
+        self.next_seq += hashes.len() as u64;
+        Ok(opened)
+    }
+
+    /// Requests another range of the same log.
+    fn again(&self, first_seq: u64, end_seq: u64) -> Result<Scan> {
+        let scan = suspension::blocking(|| {
+            begin(&self.remote, &self.name, first_seq, end_seq, &self.trust)
+        })?;
+        self.check_same_log(&scan.checkpoint)?;
+        Ok(Scan { collection: self.collection, ..scan })
+    }
+
+    fn check_same_log(&self, checkpoint: &Checkpoint) -> Result<()> {
+        if checkpoint.origin == self.checkpoint.origin {
+            return Ok(());
+        }
+        let detail = format!(
+            "collection {:?} has got another log while it was read; read it again",
+            self.name
+        );
+        Err(Error::new(Code::PreconditionFailed, detail))
+    }
+
+    fn fetch(&mut self) -> Result<Option<v1::ProvenLeaves>> {
+        if self.is_paused && self.message.is_none() && self.next_seq < self.end_seq {
+            *self = self.again(self.next_seq, self.end_seq)?;
+        }
+        if let Some(message) = self.message.take() {
+            return Ok(Some(message));
+        }
+        let stream = self.stream.take().filter(|_| self.next_seq < self.end_seq);
+        let Some(mut stream) = stream else { return Ok(None) };
+        let (message, stream) =
+            self.remote.transport.wait(async move { (stream.message().await, stream) });
+        let message = message.map_err(|status| error_of(&status))?;
+        let message = message.ok_or_else(|| missing(self.next_seq))?;
+        self.stream = Some(stream);
+        Ok(Some(message))
+    }
+
+    /// Returns the content of the next message, as read by `read`. Returns nothing more after an error.
+    fn run<T>(
+        &mut self,
+        read: impl FnOnce(&str, Vec<Opened<'_>>) -> Result<Vec<T>>,
+    ) -> Option<Result<Vec<T>>> {
+        let message = self.fetch().transpose()?;
+        let run = message.and_then(|message| {
+            let leaves = self.verify(&message)?;
+            if suspension::blocking(|| self.explain(&leaves))? {
+                return read(&self.name, leaves);
+            }
+            // The next call continues the search for this message.
+            drop(leaves);
+            self.next_seq = message.first_seq;
+            self.message = Some(message);
+            Ok(Vec::new())
+        });
+        if run.is_err() {
+            self.stream = None;
+            self.is_paused = false;
+        }
+        Some(run)
+    }
+}
+
+fn missing(seq: u64) -> Error {
+    violation(format!("the leaves from {seq} on are missing"))
+}
+
+fn violation(detail: String) -> Error {
+    Error::new(Code::IntegrityViolation, detail)
+}

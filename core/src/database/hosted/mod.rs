@@ -1,0 +1,252 @@
+//! What a host may know about a database that is open in its process, and do with it, in addition to the public API.
+//! In a cluster, a [`Database`] is the replica of one group. No method checks rights.
+
+pub(crate) mod snapshot;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::archive::ArchiveSettings;
+use crate::collection::CollectionId;
+use crate::database::Database;
+use crate::database::hosted::snapshot::CollectionSnapshot;
+use crate::disk::damage::Damage;
+use crate::error::{Code, Error, Result};
+use crate::host::Host;
+use crate::proof::{Checkpoint, root_at};
+use crate::shard::environment::{Environment, Tuning};
+use crate::shard::erasure::unremoved::WaitingRemovals;
+use crate::shard::placement::carried::advance_to;
+use crate::shard::restart_point::RestartPoint;
+use crate::shard::trace::Destroyed;
+use crate::sorting::ColdSort;
+
+/// The state of a database at one moment.
+#[derive(Clone, Copy, Debug)]
+pub struct HostedStatus {
+    /// The id of its system collection.
+    pub id: CollectionId,
+    /// The number of its group. 0 for a single database.
+    pub group: u32,
+    /// The last applied log entry.
+    pub applied: u64,
+    /// The time of that entry, in microseconds since the epoch. Later commits get later times.
+    pub last_time_us: i64,
+    /// Whether it was opened read-only.
+    pub is_read_only: bool,
+    /// Whether its files are in memory.
+    pub is_in_memory: bool,
+    /// Whether it is another group of a cluster than group 0.
+    pub is_part: bool,
+    /// Whether it is a replica of group 0 that has only the system collection.
+    pub is_light: bool,
+    /// Whether it is group 0 of a cluster with further groups.
+    pub has_groups: bool,
+}
+
+/// Identifies the state in which a writer has left a folder.
+#[derive(Debug, PartialEq)]
+pub struct FolderVersion(RestartPoint);
+
+/// Counts the commits of a database. It does not keep the database open.
+#[derive(Clone, Debug)]
+pub struct CommitSignal(Arc<Environment>);
+
+impl CommitSignal {
+    /// Returns a number that changes with each commit.
+    pub fn seen(&self) -> u64 {
+        self.0.published.seen()
+    }
+
+    /// Waits until the number differs from `seen`, or until `timeout` has passed.
+    pub fn wait(&self, seen: u64, timeout: Duration) {
+        self.0.published.wait(seen, Some(timeout));
+    }
+}
+
+impl Database {
+    fn env(&self) -> &Environment {
+        &self.shard.env
+    }
+
+    /// Its file system, clock and random numbers.
+    pub fn host(&self) -> &Host {
+        &self.env().host
+    }
+
+    /// The time of its clock, in microseconds since the epoch.
+    pub fn wall_us(&self) -> i64 {
+        self.host().clock.wall_us()
+    }
+
+    /// Its folder.
+    pub fn dir(&self) -> &Path {
+        &self.env().dir
+    }
+
+    /// Its sizes and limits.
+    pub fn tuning(&self) -> &Tuning {
+        &self.env().tuning
+    }
+
+    /// Returns its current state. This takes no lock.
+    pub fn status(&self) -> HostedStatus {
+        let env = self.env();
+        let state = self.shard.current();
+        HostedStatus {
+            id: env.database_id,
+            group: env.group,
+            applied: state.applied,
+            last_time_us: state.last_time_us,
+            is_read_only: env.read_only,
+            is_in_memory: env.is_in_memory,
+            is_part: state.is_part,
+            is_light: state.light.is_some(),
+            has_groups: state.groups().is_some(),
+        }
+    }
+
+    /// Whether this node evaluates writes. Always true for a database that is not replicated.
+    pub fn leads(&self) -> bool {
+        self.shard.leads()
+    }
+
+    /// Whether it is one of several replicas.
+    pub fn is_replica(&self) -> bool {
+        self.shard.is_replica()
+    }
+
+    /// Returns a live collection. Fails with `collection_not_found`, or with `not_leader` if another group may have it.
+    pub fn collection(&self, name: &str) -> Result<CollectionSnapshot> {
+        self.shard.current().by_name(name).map(CollectionSnapshot::of)
+    }
+
+    /// Returns all live collections as of one moment, ordered by name.
+    pub fn collections(&self) -> Vec<CollectionSnapshot> {
+        let state = self.shard.snapshot();
+        let views = state.names.values().filter_map(|id| state.collections.get(id));
+        views.map(CollectionSnapshot::of).collect()
+    }
+
+    /// Returns the number of leaves of each collection, also of dropped ones.
+    pub fn sizes(&self) -> Vec<(CollectionId, u64)> {
+        let state = self.shard.snapshot();
+        let mut sizes: Vec<_> =
+            state.collections.iter().map(|(id, it)| (*id, it.end_seq)).collect();
+        sizes.cold_sort();
+        sizes
+    }
+
+    /// Returns the signal of its commits.
+    pub fn commits(&self) -> CommitSignal {
+        CommitSignal(self.shard.env.clone())
+    }
+
+    /// Returns whether a folder that was opened read-only may have changed since it had the version `before`, and its
+    /// current version. Each writer that ends stores a new one.
+    pub fn has_changed(
+        &self,
+        before: Option<FolderVersion>,
+    ) -> Result<(bool, Option<FolderVersion>)> {
+        let env = self.env();
+        let vfs = &*env.host.vfs;
+        let lock = env.dir.join("LOCK");
+        let has_writer = vfs
+            .is_locked(&lock)
+            .map_err(|error| Error::storage("look at the lock", &lock, error))?;
+        let now = RestartPoint::load(vfs, &env.dir, env.shard_number)?;
+        let now = now.map(|(_, point)| FolderVersion(point));
+        Ok((has_writer || env.beside_writer || now != before, now))
+    }
+
+    /// Changes the size of the block cache.
+    pub fn set_cache_bytes(&self, bytes: u64) {
+        self.env().cache.set_capacity(bytes);
+    }
+
+    /// Fails if an earlier failure has disabled all writes.
+    pub fn check_healthy(&self) -> Result<()> {
+        self.env().check_healthy()
+    }
+
+    /// Runs an empty commit and syncs the log. This fails whenever a write would fail.
+    pub fn probe_write(&self) -> Result<()> {
+        self.check_writable()?;
+        self.shard.probe_write()
+    }
+
+    /// Returns the free space on its disk, if the system reports it.
+    pub fn free_bytes(&self) -> Result<Option<u64>> {
+        let free = self.host().vfs.free_bytes(self.dir());
+        free.map_err(|error| Error::storage("ask for the free space", self.dir(), error))
+    }
+
+    /// Returns the files that were found damaged since the opening, also the repaired ones.
+    pub fn damages(&self) -> Vec<Damage> {
+        self.env().pool.damages().list()
+    }
+
+    /// Removes a file from the damaged ones, after a verification has found no fault in it.
+    pub fn forget_damage(&self, file: &Path) {
+        self.env().pool.damages().forget(|damaged| damaged == file);
+    }
+
+    /// Whether `file` belongs to a collection that was purged or has moved away.
+    pub fn is_discarded(&self, file: &Path) -> bool {
+        self.shard.snapshot().is_discarded(self.dir(), file)
+    }
+
+    /// Whether it has any setting for an archive.
+    pub fn has_archive_settings(&self) -> bool {
+        *self.env().archive.settings() != ArchiveSettings::default()
+    }
+
+    /// Returns for how many milliseconds the work on the archive has failed, and its last error.
+    pub fn archive_problem(&self) -> Option<(u64, String)> {
+        self.shard.archive_problem()
+    }
+
+    /// Returns the removals of erased documents from the files that are not complete.
+    pub fn waiting_removals(&self) -> WaitingRemovals {
+        self.shard.waiting_removals()
+    }
+
+    /// Returns what has expired or was purged since the last call, by name of the collection.
+    pub fn take_destroyed(&self) -> BTreeMap<String, Destroyed> {
+        self.shard.trace.take_new()
+    }
+
+    /// Signs the logs that have new blocks.
+    pub fn sign_waiting(&self) -> Result<()> {
+        self.shard.signing.sign_unsigned(&self.shard, u64::MAX)
+    }
+
+    /// Returns how the log of the collection `name` differs from a checkpoint that was published; `None` if it contains it.
+    pub fn contradiction(&self, name: &str, published: &Checkpoint) -> Result<Option<String>> {
+        let shard = &self.shard;
+        let compare = || -> Result<Option<String>> {
+            let collection = self.collection(name)?;
+            if collection.origin(self)? != published.origin {
+                return Err(Error::new(Code::Unavailable, "the collection was replaced meanwhile"));
+            }
+            let (tree, size) = collection.tree();
+            Ok(if published.size > size {
+                Some(format!("this log has only {size}, so it was rolled back"))
+            } else {
+                let is_contained = root_at(&tree, published.size)? == published.root;
+                (!is_contained).then(|| "this log has another history".to_owned())
+            })
+        };
+        if compare()?.is_none() {
+            return Ok(None);
+        }
+        if shard.is_replica() {
+            // A later leader may have published it. Only a node that still leads can commit this empty entry.
+            advance_to(shard, shard.snapshot().last_time_us.saturating_add(1))?;
+        }
+        shard.write_blocks()?;
+        compare()
+    }
+}

@@ -1,0 +1,163 @@
+//! Ended records. A collection can name a field that marks them (`ended_field`). A record whose newest revision has this
+//! field is left out of scans, queries and counts. Everything else returns it: `get`, `history`, feeds, proofs and exports.
+//!
+//! So the end of a record is an ordinary revision, and a revision without the field continues the record.
+
+use std::borrow::Cow;
+
+use crate::api::engine::Records;
+use crate::api::record::Record;
+use crate::document::DocumentRef;
+use crate::error::Result;
+use crate::proof::answer::followed::{ENDED, GAPS};
+use crate::query::{FieldPath, Filter, Reached};
+use crate::shard::read::find::Query;
+use crate::shard::state::View;
+
+/// The field that marks ended records; `None` if the collection has none.
+#[derive(Clone, Debug)]
+pub struct Ended(Option<FieldPath>);
+
+impl Ended {
+    /// The field in the settings of a collection.
+    pub fn of(view: &View) -> Result<Self> {
+        let field = view.descriptor.settings.ended_field.as_deref();
+        field.map(FieldPath::parse).transpose().map(Ended)
+    }
+
+    /// The field for a query. A search in all revisions also finds those that end a record.
+    pub fn of_query(view: &View, all_revisions: bool) -> Result<Self> {
+        if all_revisions { Ok(Ended(None)) } else { Ended::of(view) }
+    }
+
+    /// Whether a record with this document is ended.
+    #[inline(always)]
+    pub fn marks(&self, document: DocumentRef<'_>) -> Result<bool> {
+        let Some(field) = &self.0 else { return Ok(false) };
+        Ok(!Reached::in_document(document, field)?.is_missing())
+    }
+
+    /// Returns the limit for reading records before ended ones are left out.
+    pub fn limit_before(&self, limit: Option<u64>) -> Option<u64> {
+        limit.filter(|_| self.0.is_none())
+    }
+
+    /// Returns the first `limit` records that are not ended.
+    pub fn leave_out(
+        self,
+        records: impl Iterator<Item = Result<Record>> + Send + 'static,
+        limit: Option<u64>,
+    ) -> Records {
+        let limit = limit.map_or(usize::MAX, |limit| limit as usize);
+        if self.0.is_none() {
+            // Each adapter moves every record once more, which costs a tenth of a scan.
+            return Box::new(records.take(limit));
+        }
+        let marked = move |record: Result<Record>| -> Result<(bool, Record)> {
+            let record = record?;
+            Ok((self.marks(record.document.borrowed())?, record))
+        };
+        let left = records.map(marked).filter_map(|found| match found {
+            Ok((true, _)) => None,
+            Ok((false, record)) => Some(Ok(record)),
+            Err(error) => Some(Err(error)),
+        });
+        Box::new(left.take(limit))
+    }
+
+    /// Returns the query as the collection of `view` understands it: with its event time, and without ended records.
+    pub fn query_in<'q>(view: &View, query: &'q Query) -> Result<Cow<'q, Query>> {
+        let meets_gaps = view.descriptor.settings.is_followed() && meets_gaps(view, &query.filter)?;
+        let hidden = if meets_gaps {
+            Ended(Some(FieldPath::parse(GAPS)?))
+        } else {
+            Ended::of_query(view, view.shows_all_revisions)?
+        };
+        let query = hidden.narrow(query);
+        let Some(time) = view.descriptor.settings.event_time()? else { return Ok(query) };
+        let Query { filter, sort, limit, after_seq } = query.into_owned();
+        let filter = filter.with_event_time(Some(&time));
+        let sort = sort.with_event_time(&time);
+        Ok(Cow::Owned(Query { filter, sort, limit, after_seq }))
+    }
+
+    /// Returns the query without ended records. A filter that names the field finds them, too.
+    pub fn narrow<'q>(&self, query: &'q Query) -> Cow<'q, Query> {
+        match &self.0 {
+            Some(field) if !query.filter.names(field) => {
+                let filter = query.filter.clone().and(Filter::exists(field, false));
+                Cow::Owned(Query { filter, ..query.clone() })
+            }
+            _ => Cow::Borrowed(query),
+        }
+    }
+
+    /// Returns the number of keys whose records are not ended. An index on the field makes this fast.
+    pub fn count(&self, view: &View) -> Result<u64> {
+        let ended = match &self.0 {
+            Some(field) => view.count(&Filter::exists(field, true))?,
+            None => 0,
+        };
+        Ok(view.count(&Filter::all())?.saturating_sub(ended))
+    }
+}
+
+/// Whether a search for rows would find the record that lists the gaps. A filter on keys, positions or times of storing asks for the
+/// log as it is, as evidence does.
+fn meets_gaps(view: &View, filter: &Filter) -> Result<bool> {
+    let finds_ended = view.shows_all_revisions || filter.names(&FieldPath::parse(ENDED)?);
+    Ok(finds_ended && (filter.is_all() || filter.needs_document()) && view.gaps()?.is_some())
+}
+
+#[cfg(all(test, not(explored)))]
+mod tests {
+    use crate::shard::read::KeyRange;
+    use crate::{CollectionOptions, Db, IndexOptions, Object, Result, doc};
+
+    #[test]
+    fn ended_records_are_left_out_until_they_continue() -> Result<()> {
+        let db = Db::open(":memory:")?;
+        let options = CollectionOptions::new().revisions(true).set("ended_field", "ended");
+        let people = db.create_collection("people", options)?;
+        for key in ["a", "b", "c", "d"] {
+            people.insert((key, doc! { "name": key, "team": 1 }))?;
+        }
+        people.put("b", doc! { "name": "b", "team": 1, "ended": true }, None)?;
+        let check = |expected: &[&str]| -> Result<()> {
+            let keys = |records: Vec<crate::Record>| -> Vec<String> {
+                records.into_iter().map(|record| record.key).collect()
+            };
+            assert_eq!(keys(people.scan(..).all()?), expected);
+            assert_eq!(keys(people.scan(..).limit(2).all()?), expected[..2]);
+            assert_eq!(keys(people.find(doc! { "team": 1 })?.sort("$key")?.all()?), expected);
+            let mut visited = Vec::new();
+            people.scan(..).limit(2).for_each(|record| {
+                visited.push(record.key.to_owned());
+                Ok(())
+            })?;
+            assert_eq!(visited, expected[..2]);
+            let count = expected.len() as u64;
+            assert_eq!(people.count()?, count);
+            assert_eq!(people.find(Object::new())?.count()?, count);
+            assert_eq!(people.find(doc! { "team": 1 })?.count()?, count);
+            db.transaction(|tx| {
+                let people = tx.collection("people");
+                let scanned = people.scan_range(KeyRange::all(), Some(2))?;
+                assert_eq!(keys(scanned.collect::<Result<_>>()?), expected[..2]);
+                assert_eq!(people.find(doc! { "team": 1 })?.count()?, count);
+                Ok(())
+            })
+        };
+        check(&["a", "c", "d"])?;
+        let options = IndexOptions { sparse: true, ..IndexOptions::default() };
+        people.create_index("ended", &["ended"], options)?;
+        check(&["a", "c", "d"])?;
+        let ended = people.find(doc! { "ended": { "$exists": true } })?.all()?;
+        assert_eq!((ended.len(), &*ended[0].key), (1, "b"));
+        assert_eq!(people.get("b")?.map(|record| record.revision), Some(2));
+        people.put("b", doc! { "name": "b", "team": 1 }, Some(2))?;
+        check(&["a", "b", "c", "d"])?;
+        assert_eq!(people.history("b")?.len(), 3);
+        Ok(())
+    }
+}

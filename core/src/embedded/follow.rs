@@ -1,0 +1,337 @@
+//! Feeds of committed changes, over one collection or several.
+//!
+//! ```text
+//!   snapshot ──▶ per collection: leaves from the feed's position to the snapshot's end
+//!                         └──▶ merged by (commit time, collection, seq) ──▶ events
+//!       ▲                                                                     │ no more
+//!       └──────────────────── wait until a newer one is published ◀───────────┘
+//! ```
+//!
+//! In a shard, commit times increase with each group of entries, and a group is published atomically. So
+//! later events are always ordered after all events of a snapshot. All readers see the same order, and a
+//! cursor is one position in it. Events are not buffered for slow readers, who read them from the ledger.
+//!
+//! A database opened read-only publishes nothing, because another process writes. The feed reopens its folder
+//! every half second instead.
+
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Bound;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::api::engine::{Events, Follow};
+use crate::api::mark::Mark;
+use crate::api::place::{Event, LogBound};
+use crate::api::record::Record;
+use crate::api::watch::Stopper;
+use crate::collection::CollectionId;
+use crate::collection::name::is_reserved;
+use crate::database::Database;
+use crate::document::Object;
+use crate::embedded::places::{check_same_log, first_after, mark_of};
+use crate::embedded::target::{Changes, Target};
+use crate::error::{Code, Error, Result};
+use crate::host::suspension::{self, repeatable};
+use crate::query::Filter;
+use crate::shard::state::{ShardState, View};
+
+/// Interval at which a feed reopens a folder that another process writes, in microseconds.
+const RENEWAL_US: u64 = 500_000;
+
+/// Returns the live collections whose names begin with `prefix` and come after `last`, ordered by name.
+/// Reserved collections are included only if `prefix` is reserved too.
+pub fn matching<'a>(
+    state: &'a ShardState,
+    prefix: &'a str,
+    last: Option<&'a str>,
+) -> impl Iterator<Item = &'a View> {
+    let start = match last {
+        Some(last) if last >= prefix => Bound::Excluded(last),
+        _ => Bound::Included(prefix),
+    };
+    let range: (Bound<&str>, Bound<&str>) = (start, Bound::Unbounded);
+    let names = state.names.range::<_, str>(range);
+    let names = names.take_while(move |(name, _)| name.starts_with(prefix));
+    let names = names.filter(move |(name, _)| !is_reserved(name) || is_reserved(prefix));
+    names.filter_map(|(_, id)| state.collections.get(id))
+}
+
+/// Returns all changes up to the present, from the beginning or after `cursor`.
+pub fn changes_of(database: &Arc<Database>, prefix: &str, cursor: Option<&str>) -> Result<Events> {
+    let mut feed = Feed::new(database, Scope::Prefix(prefix.to_owned()), None);
+    feed.start(cursor.map_or(Start::Beginning, Start::Behind))?;
+    feed.fill()?;
+    Ok(Box::new(feed.batch))
+}
+
+/// Follows changes without an end, after `cursor` or from the next commit.
+pub fn watch_of(
+    database: &Arc<Database>,
+    prefix: &str,
+    cursor: Option<&str>,
+) -> Result<Box<dyn Follow>> {
+    let mut feed = Feed::new(database, Scope::Prefix(prefix.to_owned()), None);
+    feed.start(cursor.map_or(Start::Now, Start::Behind))?;
+    Ok(Box::new(feed))
+}
+
+/// Follows the changes of one collection that match `filter`, after a position or from the next commit.
+pub fn watch(
+    target: Target<'_>,
+    after: LogBound,
+    filter: Option<&Object>,
+) -> Result<Box<dyn Follow>> {
+    let filter = filter.map(Filter::parse).transpose()?;
+    let view = target.view()?;
+    let time = view.descriptor.settings.event_time()?;
+    let filter = filter.map(|filter| filter.with_event_time(time.as_ref()));
+    let scope = Scope::One { id: view.collection.id, name: target.name.to_owned() };
+    let mut feed = Feed::new(target.database, scope, filter);
+    let from_seq = first_after(target.database, &view, after, view.end_seq)?;
+    feed.positions.insert(view.collection.id, from_seq);
+    Ok(Box::new(feed))
+}
+
+/// Returns the changes in `state` after `mark` of the collections whose names begin with `prefix`, in the order of their marks.
+#[cfg(all(feature = "cluster", feature = "client"))]
+pub fn events_after(
+    state: &ShardState,
+    prefix: &str,
+    mark: Mark,
+) -> Result<impl Iterator<Item = Result<(Mark, Record)>> + use<>> {
+    let mut streams = Vec::new();
+    for view in matching(state, prefix, None) {
+        // Most collections have no new records, which needs no search.
+        let end = view.collection.ledger.position();
+        if end.end_seq < view.end_seq || end.last_time_us >= mark.time_us {
+            streams.push((view.collection.id, Changes::new(view, mark.first_behind(view)?)));
+        }
+    }
+    let mut batch = Batch::of(streams)?;
+    Ok(std::iter::from_fn(move || batch.pop()))
+}
+
+impl Mark {
+    /// Returns the first sequence number of a collection after this mark.
+    fn first_behind(&self, view: &View) -> Result<u64> {
+        match self.id.cmp(&view.collection.id) {
+            std::cmp::Ordering::Equal => Ok(self.seq.saturating_add(1)),
+            std::cmp::Ordering::Less => view.seq_at(self.time_us),
+            std::cmp::Ordering::Greater => view.seq_at(self.time_us.saturating_add(1)),
+        }
+    }
+}
+
+/// The start of a feed.
+enum Start<'a> {
+    Beginning,
+    /// After the event of this cursor, or after a time.
+    Behind(&'a str),
+    Now,
+}
+
+/// The collections that a feed follows.
+enum Scope {
+    /// All collections whose names begin with this prefix, including those created later.
+    Prefix(String),
+    /// One collection, until it is dropped.
+    One { id: CollectionId, name: String },
+}
+
+/// A feed with its current position.
+struct Feed {
+    /// The caller's database.
+    database: Arc<Database>,
+    /// The database that the feed reads. Usually it is the caller's database. If that is read-only, it shows
+    /// a single state of the folder, so the feed opens the folder again and reads the newer state.
+    source: Arc<Database>,
+    /// The time by which `source` was open, in monotonic microseconds.
+    opened_us: u64,
+    scope: Scope,
+    filter: Option<Filter>,
+    /// The next sequence number of each collection. A collection without an entry was created later, and is
+    /// read from its beginning.
+    positions: HashMap<CollectionId, u64>,
+    batch: Batch,
+    stopper: Stopper,
+}
+
+impl Feed {
+    fn new(database: &Arc<Database>, scope: Scope, filter: Option<Filter>) -> Self {
+        let env = database.shard.env.clone();
+        Feed {
+            database: database.clone(),
+            source: database.clone(),
+            opened_us: env.host.clock.monotonic_us(),
+            scope,
+            filter,
+            positions: HashMap::new(),
+            batch: Batch::default(),
+            stopper: Stopper::new(move || env.published.notify()),
+        }
+    }
+
+    fn start(&mut self, start: Start<'_>) -> Result<()> {
+        self.database.check_open()?;
+        let state = self.source.shard.snapshot();
+        let mark = match start {
+            Start::Behind(cursor) => Some(mark_of(&self.source, &state, cursor)?),
+            Start::Beginning | Start::Now => None,
+        };
+        let positions = self.views(&state)?.into_iter().map(|view| {
+            let next_seq = match (&mark, &start) {
+                (Some(mark), _) => mark.first_behind(view)?,
+                (None, Start::Now) => view.end_seq,
+                (None, _) => 0,
+            };
+            Ok((view.collection.id, next_seq))
+        });
+        self.positions = positions.collect::<Result<_>>()?;
+        Ok(())
+    }
+
+    fn views<'a>(&'a self, state: &'a ShardState) -> Result<Vec<&'a View>> {
+        match &self.scope {
+            Scope::Prefix(_) if state.groups().is_some() => {
+                let detail =
+                    "the cluster has several groups now; continue the feed after its last event";
+                Err(Error::new(Code::NotLeader, detail))
+            }
+            Scope::Prefix(prefix) => Ok(matching(state, prefix, None).collect()),
+            Scope::One { id, name } => match state.live(*id) {
+                Some(view) => Ok(vec![view]),
+                None => Err(state.missing(name)),
+            },
+        }
+    }
+
+    /// Prepares a batch of the changes since the last call. Returns false if there are none.
+    fn fill(&mut self) -> Result<bool> {
+        self.database.check_open()?;
+        let state = self.source.shard.snapshot();
+        let mut streams = Vec::new();
+        let mut ends = Vec::new();
+        for view in self.views(&state)? {
+            let next_seq = self.positions.get(&view.collection.id).copied().unwrap_or(0);
+            if next_seq < view.end_seq {
+                streams.push((view.collection.id, Changes::new(view, next_seq)));
+                ends.push((view.collection.id, view.end_seq));
+            }
+        }
+        self.positions.extend(ends);
+        self.batch = Batch::of(streams)?;
+        Ok(!self.batch.heads.is_empty())
+    }
+
+    /// Reopens a folder that was opened read-only, and continues in the same logs.
+    fn renew(&mut self) -> Result<()> {
+        let newer = self.database.open_again()?;
+        let before = self.source.shard.snapshot();
+        let now = newer.shard.snapshot();
+        self.positions.keys().try_for_each(|id| check_same_log(&before, &now, *id))?;
+        self.source = newer;
+        Ok(())
+    }
+
+    /// When to reopen the folder, in monotonic microseconds. `None` if the database was opened for writing,
+    /// since it is then always up to date.
+    fn renewal_us(&self) -> Option<u64> {
+        self.database.shard.env.read_only.then(|| self.opened_us.saturating_add(RENEWAL_US))
+    }
+
+    fn wants(&self, record: &Record) -> Result<bool> {
+        let Some(filter) = &self.filter else { return Ok(true) };
+        filter.check(&record.encoded())
+    }
+
+    fn wait(&mut self, timeout: Duration) -> Result<Option<Event>> {
+        let env = &self.database.shard.env.clone();
+        let clock = &*env.host.clock;
+        let timeout_us = u64::try_from(timeout.as_micros()).unwrap_or(u64::MAX);
+        let deadline_us = match suspension::take() {
+            Some(WaitsUntil(deadline_us)) => deadline_us,
+            None => clock.monotonic_us().saturating_add(timeout_us),
+        };
+        while !self.stopper.is_stopped() && !suspension::is_cancelled() {
+            while let Some(event) = self.batch.next().transpose()? {
+                if self.wants(&event.record)? {
+                    return Ok(Some(event));
+                }
+            }
+            let seen = env.published.seen();
+            if self.fill()? {
+                continue;
+            }
+            let now_us = clock.monotonic_us();
+            let renewal_us = self.renewal_us().unwrap_or(u64::MAX);
+            if renewal_us <= now_us {
+                self.renew()?;
+                self.opened_us = clock.monotonic_us();
+                continue;
+            }
+            let left_us = deadline_us.min(renewal_us).saturating_sub(now_us);
+            if deadline_us <= now_us {
+                return Ok(None);
+            }
+            if !self.stopper.is_stopped() {
+                let waited = env.published.wait_or_suspend(seen, Duration::from_micros(left_us));
+                waited.inspect_err(|_| suspension::keep(WaitsUntil(deadline_us)))?;
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// The end of a wait for news, in monotonic microseconds.
+struct WaitsUntil(u64);
+
+impl Follow for Feed {
+    fn next(&mut self, timeout: Duration) -> Result<Option<Event>> {
+        repeatable(|| self.wait(timeout))
+    }
+
+    fn stopper(&self) -> Stopper {
+        self.stopper.clone()
+    }
+}
+
+/// The changes of several collections in one snapshot, merged in the order of their marks.
+#[derive(Default)]
+struct Batch {
+    heads: BTreeMap<Mark, (Record, usize)>,
+    streams: Vec<(CollectionId, Changes)>,
+}
+
+impl Batch {
+    fn of(streams: Vec<(CollectionId, Changes)>) -> Result<Batch> {
+        let mut batch = Batch { heads: BTreeMap::new(), streams };
+        (0..batch.streams.len()).try_for_each(|index| batch.advance(index))?;
+        Ok(batch)
+    }
+
+    fn advance(&mut self, index: usize) -> Result<()> {
+        let (id, changes) = &mut self.streams[index];
+        if let Some(record) = changes.next().transpose()? {
+            let mark = Mark { time_us: record.timestamp.micros(), id: *id, seq: record.seq };
+            self.heads.insert(mark, (record, index));
+        }
+        Ok(())
+    }
+
+    fn pop(&mut self) -> Option<Result<(Mark, Record)>> {
+        let (mark, (record, index)) = self.heads.pop_first()?;
+        if let Err(error) = self.advance(index) {
+            self.heads.clear();
+            return Some(Err(error));
+        }
+        Some(Ok((mark, record)))
+    }
+}
+
+impl Iterator for Batch {
+    type Item = Result<Event>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        Some(self.pop()?.map(|(mark, record)| Event { record, cursor: mark.encode() }))
+    }
+}

@@ -1,0 +1,61 @@
+//! Lists the collections of one state. A description is created when the iterator reaches it, because a schema can
+//! have a megabyte and a database thousands of collections.
+
+use std::sync::Arc;
+
+use crate::api::info::CollectionInfo;
+use crate::embedded::follow::matching;
+use crate::error::Result;
+use crate::shard::state::ShardState;
+
+/// Iterates over descriptions of collections, ordered by name.
+pub struct Listing {
+    state: Arc<ShardState>,
+    prefix: String,
+    /// The name of the last collection.
+    last: Option<String>,
+}
+
+impl Listing {
+    /// Lists the live collections whose names begin with `prefix`, after the name `last`.
+    pub fn new(state: Arc<ShardState>, prefix: &str, last: Option<&str>) -> Self {
+        Listing { state, prefix: prefix.to_owned(), last: last.map(str::to_owned) }
+    }
+}
+
+impl Iterator for Listing {
+    type Item = Result<CollectionInfo>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let view = matching(&self.state, &self.prefix, self.last.as_deref()).next()?;
+        let info = CollectionInfo::of(view);
+        self.last = Some(info.name.clone());
+        Some(Ok(info))
+    }
+}
+
+#[cfg(all(test, not(explored)))]
+mod tests {
+    use crate::Db;
+
+    #[test]
+    fn a_list_continues_after_any_name() {
+        let dir = tempfile::tempdir().unwrap();
+        let db = Db::open(dir.path().join("data")).unwrap();
+        for name in ["Acme", "acme", "acme.a", "acme.b", "other"] {
+            db.create_collection(name, Default::default()).unwrap();
+        }
+        let names = |prefix: &str, last: Option<&str>| -> Vec<String> {
+            let infos = db.collections_after(prefix, last).unwrap();
+            infos.map(|info| info.unwrap().name).collect()
+        };
+        assert_eq!(names("", None), ["Acme", "acme", "acme.a", "acme.b", "other"]);
+        assert_eq!(names("acme.", None), ["acme.a", "acme.b"]);
+        assert_eq!(names("acme.", Some("acme.a")), ["acme.b"]);
+        // The last collection may have been dropped, and its name need not match the prefix.
+        assert_eq!(names("acme.", Some("acme.aa")), ["acme.b"]);
+        assert_eq!(names("acme.", Some("Acme")), ["acme.a", "acme.b"]);
+        assert!(names("acme.", Some("other")).is_empty());
+        assert!(names("_", None).iter().all(|name| name.starts_with('_')));
+    }
+}

@@ -1,0 +1,206 @@
+//! Versions of records that are unique across logs. A revision number is unique only within one log. After a
+//! collection is dropped and created again, or restored from a backup, another document may have the same key
+//! and revision. A server uses versions in its entity tags, because they are never reused.
+
+use std::sync::Arc;
+
+use crate::api::place::LogBound;
+use crate::api::record::Record;
+use crate::api::request::RequestId;
+use crate::collection::CollectionId;
+use crate::database::Database;
+use crate::document::Document;
+use crate::embedded::named;
+use crate::embedded::target::Target;
+use crate::error::{Code, Error, Result};
+use crate::shard::entry::Actor;
+use crate::shard::entry::requests::{Answer, Mark};
+use crate::shard::state::View;
+
+/// One revision of a key in one log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Version {
+    /// The id of the collection. Ids are never reused.
+    pub collection: CollectionId,
+    /// The number of the collection's log. A restored database begins new logs.
+    pub incarnation: u64,
+    /// The record's sequence number.
+    pub seq: u64,
+    /// The revision of its key, from 1.
+    pub revision: u64,
+}
+
+impl Version {
+    fn of(view: &View, record: &Record) -> Version {
+        let Record { seq, revision, .. } = *record;
+        let incarnation = view.descriptor.incarnation();
+        Version { collection: view.collection.id, incarnation, seq, revision }
+    }
+
+    /// Whether the revision number means the same record in the log of `view`. After a personal key was erased, another
+    /// record can have it.
+    fn is_in(&self, view: &View) -> bool {
+        (self.collection, self.incarnation) == (view.collection.id, view.descriptor.incarnation())
+            && !view.collection.is_key_erased(self.seq)
+    }
+}
+
+/// The condition that a put places on the newest revision of its key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Expected {
+    /// No condition.
+    Anything,
+    /// The key must not exist.
+    Absent,
+    /// The key must exist.
+    Present,
+    /// The newest revision must be one of these.
+    OneOf(Vec<Known>),
+    /// The newest revision must be none of these. The key may be missing.
+    NoneOf(Vec<Known>),
+}
+
+/// A revision that a client knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Known {
+    /// A revision number, which is valid in any log.
+    Revision(u64),
+    /// A version, which is valid in one log only.
+    Version(Version),
+}
+
+/// Returns revision `revision` of a key, or the newest one, with its version.
+pub fn get(
+    database: &Arc<Database>,
+    name: &str,
+    key: &str,
+    revision: Option<u64>,
+) -> Result<Option<(Record, Version)>> {
+    read(database, name, key, revision, LogBound::Open)
+}
+
+/// Returns the revision of a key that was the newest one at an earlier moment, with its version.
+pub fn get_as_of(
+    database: &Arc<Database>,
+    name: &str,
+    key: &str,
+    as_of: LogBound,
+) -> Result<Option<(Record, Version)>> {
+    read(database, name, key, None, as_of)
+}
+
+fn read(
+    database: &Arc<Database>,
+    name: &str,
+    key: &str,
+    revision: Option<u64>,
+    as_of: LogBound,
+) -> Result<Option<(Record, Version)>> {
+    let target = Target { database, name, actor: &None };
+    let (view, record) = target.get_with_view(key, revision, as_of)?;
+    Ok(record.map(|record| {
+        let version = Version::of(&view, &record);
+        (record, version)
+    }))
+}
+
+/// Returns the version of a record that was just written. Returns `None` if its collection was dropped since,
+/// or if the record cannot be read again. These cases are not errors, because the write itself has succeeded.
+pub fn of_written(database: &Database, record: &Record) -> Option<Version> {
+    let state = database.shard.current();
+    let view = state.by_name(&record.collection).ok()?;
+    if record.seq >= view.end_seq {
+        return None;
+    }
+    // Two logs that have had the same name never have the same commit times.
+    let leaf = view.collection.read_leaf(record.seq).ok()?;
+    (leaf.time_us == record.timestamp.micros()).then(|| Version::of(view, record))
+}
+
+/// Appends a revision if the newest one is as `expected`. With an `id`, a repeated request returns the first
+/// result.
+pub fn put(
+    database: &Arc<Database>,
+    name: &str,
+    key: &str,
+    document: Document,
+    expected: &Expected,
+    id: Option<&RequestId>,
+    actor: &Actor,
+) -> Result<Record> {
+    let target = Target { database, name, actor };
+    match expected {
+        Expected::Anything => return target.put(key, document, None, id),
+        Expected::Absent => return target.put(key, document, Some(0), id),
+        Expected::OneOf(known) => {
+            if let [Known::Revision(revision)] = known[..] {
+                return target.put(key, document, Some(revision), id);
+            }
+        }
+        Expected::Present | Expected::NoneOf(_) => {}
+    }
+    let asked = format!("{expected:?}");
+    let put = |document: Document, mark: Option<Mark>| {
+        // The condition is checked in the log that is written to.
+        let view = target.writable()?;
+        let expect = expected_revision(&view, key, expected)?;
+        target.put_to(&view, key, document, expect, mark)
+    };
+    let Some(id) = id else { return put(document, None) };
+    let asked: [&[u8]; 5] =
+        [b"put if", name.as_bytes(), key.as_bytes(), document.as_bytes(), asked.as_bytes()];
+    let mark = named::mark(id, &asked);
+    let again = |answer: &Answer| named::record_of(database, answer);
+    mark.once(&database.shard, id.wait_ms, again, || put(document, Some(mark)))
+}
+
+/// Returns the revision that must be the newest of `key` in the log of `view`; `None` if any revision is
+/// allowed.
+fn expected_revision(view: &View, key: &str, expected: &Expected) -> Result<Option<u64>> {
+    let newest = || -> Result<u64> {
+        Ok(view.collection.newest(key.as_bytes(), view.end_seq)?.map_or(0, |hit| hit.rank))
+    };
+    let refuse = |detail: String| Err(Error::new(Code::PreconditionFailed, detail));
+    let in_this_log = |known: &[Known]| -> Vec<u64> {
+        let revisions = known.iter().filter_map(|known| match known {
+            Known::Revision(revision) => Some(*revision),
+            Known::Version(version) => version.is_in(view).then_some(version.revision),
+        });
+        revisions.collect()
+    };
+    let here = match expected {
+        Expected::Anything => return Ok(None),
+        Expected::Absent => return Ok(Some(0)),
+        Expected::Present if newest()? == 0 => return refuse(format!("there is no key {key:?}")),
+        // The key still exists when the put is executed, unless it is personal and erased at this moment.
+        Expected::Present => return Ok(None),
+        Expected::NoneOf(known) => {
+            let newest = newest()?;
+            let excluded = in_this_log(known);
+            if excluded.contains(&newest) {
+                let detail = format!("key {key:?} is at revision {newest}, which the put excludes");
+                return refuse(detail);
+            }
+            // Revisions only grow, so a concurrent put can only reach an excluded one that is higher.
+            return Ok(excluded.iter().any(|revision| *revision > newest).then_some(newest));
+        }
+        Expected::OneOf(known) => in_this_log(known),
+    };
+    match here[..] {
+        [] => refuse(format!(
+            "key {key:?} is at none of the expected versions: collection {:?} was created again or restored \
+             since, or they are of another or an erased record; read it again",
+            view.descriptor.name
+        )),
+        [revision] => Ok(Some(revision)),
+        _ => {
+            let newest = newest()?;
+            match here.contains(&newest) {
+                true => Ok(Some(newest)),
+                false => {
+                    refuse(format!("key {key:?} is at revision {newest}, expected one of {here:?}"))
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,384 @@
+//! The file of erasures: a list of erased records that names no person. A restore of an older backup erases them again, and so
+//! does the recovery from an older replica (`erasure/file/recovered.rs`).
+//!
+//! The file names collections and positions. Each line of positions also has the hash of their block, which commits to all
+//! leaves up to its end. So if a log went on differently, its records at these positions are not touched. Backups consist of
+//! whole blocks, so they have either all records of a line or none.
+//!
+//! A copy of a database has the same id and the same early blocks. So the file may override the rules in a backup only if
+//! its log continues this backup (`erasure/file/lineage.rs`). Otherwise its erasures are postponed like new requests.
+//!
+//! `erasure/file/text.rs` has the format.
+
+mod lineage;
+#[cfg(feature = "cluster")]
+mod recovered;
+mod text;
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::collection::{CollectionId, Descriptor, Status};
+use crate::erasure::Eraser;
+use crate::error::{Code, Error, Reason, Result};
+use crate::host::supervision;
+use crate::ledger::{Ledger, Slot};
+use crate::proof::assessment::removals::expiry_days;
+use crate::proof::{Hash, LeafKind, Positions};
+use crate::shard::commit::acts::Act;
+use crate::shard::erasure::postponed::{erase_due, postpone, postponed_positions};
+use crate::shard::state::View;
+use lineage::{Lineage, has_rules};
+
+/// The reason of the erasures that a restore postpones.
+const REASON: &str = "requested before the restore of an earlier state";
+
+/// The erased records of a database.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ErasureFile {
+    database_id: CollectionId,
+    collections: Vec<ListedCollection>,
+}
+
+/// The erased records of one collection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct ListedCollection {
+    id: CollectionId,
+    /// Only for people who read the file.
+    name: String,
+    /// Live, dropped or purged.
+    status: Status,
+    lineage: Lineage,
+    blocks: Vec<ListedBlock>,
+    /// The records whose erasure a rule has postponed.
+    postponed: Vec<ListedBlock>,
+}
+
+/// The listed records of one collection that still have their documents in a backup.
+#[derive(Debug, Default)]
+pub(crate) struct Due {
+    /// Those whose documents are not restored.
+    pub now: Positions,
+    /// Those that were erased in a log which does not continue the backup. The restored rules decide about them.
+    doubted: Positions,
+    /// Those whose erasure was postponed.
+    postponed: Positions,
+}
+
+/// The erased records of one block.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct ListedBlock {
+    id: u64,
+    hash: Hash,
+    /// They may include leaves that are not records.
+    positions: Positions,
+}
+
+/// What a restore or a recovery has done with a file of erasures.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AppliedErasures {
+    /// The number of records whose documents were in the backup, and were not restored.
+    pub records: u64,
+    /// Sentences that describe which parts of the file were not applied, and why.
+    pub not_applied: Vec<String>,
+}
+
+impl Eraser<'_> {
+    /// Returns the file of erasures. It leaves out expired records, because a restored database erases them by itself.
+    pub fn erasure_file(&self) -> Result<String> {
+        self.scope.check_open()?;
+        let mut file =
+            ErasureFile { database_id: self.shard.env.database_id, collections: Vec::new() };
+        for shard in self.scope.shards() {
+            let state = shard.snapshot();
+            let own = state.collections.values().filter(|view| view.descriptor.status.is_own());
+            for view in own {
+                let in_it = |error: Error| error.note(format!("in {:?}", view.descriptor.name));
+                let mut listed = list(view).map_err(in_it)?;
+                if !listed.blocks.is_empty() {
+                    listed.lineage =
+                        Lineage::of(view, [self.scope.key_shard(), &shard]).map_err(in_it)?;
+                }
+                let has_records = !listed.blocks.is_empty() || !listed.postponed.is_empty();
+                if has_records || listed.status != Status::Live {
+                    file.collections.push(listed);
+                }
+            }
+        }
+        Ok(file.into_text())
+    }
+
+    /// Requests the erasure of the records that a restore has copied although they are listed, and erases those that no
+    /// rule protects.
+    pub(crate) fn postpone_listed(
+        &self,
+        id: CollectionId,
+        due: &Due,
+        applied: &mut AppliedErasures,
+    ) -> Result<()> {
+        let mut positions = due.doubted.clone();
+        positions.add(&due.postponed);
+        let state = self.shard.snapshot();
+        let Some(view) = state.live(id).filter(|_| !positions.is_empty()) else { return Ok(()) };
+        let mut new = positions.clone();
+        new.remove(&postponed_positions(view)?);
+        let act = Act::begin(self.shard)?;
+        postpone(&act, view, new, REASON)?;
+        erase_due(&act, id)?;
+        let kept =
+            |all: &Positions| all.iter().filter(|seq| !view.collection.is_erased(*seq)).count();
+        applied.records += positions.count() - kept(&positions) as u64;
+        let name = &view.descriptor.name;
+        let doubted = kept(&due.doubted);
+        let postponed = kept(&due.postponed);
+        if doubted > 0 {
+            applied.not_applied.push(format!(
+                "{name}: {doubted} listed records were restored, because a rule in the backup protects them, and the file \
+                 is from a log that does not continue this backup. They are erased when the rule ends. If the file is from \
+                 a trial copy, restore again with the file of the original"
+            ));
+        }
+        if postponed > 0 {
+            applied.not_applied.push(format!(
+                "{name}: the erasure of {postponed} records is postponed again. They are erased when their rule ends"
+            ));
+        }
+        let unprotected = due.postponed.count() - postponed as u64;
+        if unprotected > 0 {
+            applied.not_applied.push(format!(
+                "{name}: the erasure of {unprotected} records was not postponed again, because no rule in the backup \
+                 protects them now. They were erased. If a later rule still applies to them, keep the backup"
+            ));
+        }
+        Ok(())
+    }
+}
+
+fn list(view: &View) -> Result<ListedCollection> {
+    let collection = &view.collection;
+    let status = view.descriptor.status;
+    let is_purged = status == Status::Purged;
+    let mut runs = Vec::new();
+    if is_purged {
+        runs.push((0, view.end_seq));
+    } else {
+        // The leaves that the opening could not read may be erasures.
+        collection.check_keys()?;
+        collection.ledger.check_end()?;
+        for leaf in &collection.erasures.load_full().leaves {
+            let erasure = collection.erasure_at(leaf.seq)?;
+            if expiry_days(&erasure.reason).is_none()
+                || collection.read_leaf(leaf.seq)?.actor.is_some()
+            {
+                runs.extend_from_slice(erasure.positions.runs());
+            }
+        }
+    }
+    let postponed = if is_purged { Positions::default() } else { postponed_positions(view)? };
+    let ledger = &collection.ledger;
+    let erased = Positions::from_runs(runs);
+    let blocks = match blocks_of(ledger, &erased) {
+        // The status is enough for a restore to name the purge, and the other collections must be listed.
+        Err(error)
+            if is_purged
+                && (error.code() == Code::Corrupt
+                    || error.reason() == Some(Reason::ArchiveUnavailable)) =>
+        {
+            blocks_of(ledger, &erased.within(ledger.archived_end()?, view.end_seq))?
+        }
+        blocks => blocks?,
+    };
+    Ok(ListedCollection {
+        id: collection.id,
+        name: view.descriptor.name.clone(),
+        status,
+        lineage: Lineage::default(),
+        blocks,
+        postponed: blocks_of(&collection.ledger, &postponed)?,
+    })
+}
+
+fn blocks_of(ledger: &Ledger, erased: &Positions) -> Result<Vec<ListedBlock>> {
+    let mut blocks = Vec::new();
+    let mut next = erased.first();
+    // Records after the last block are in no backup.
+    while let Some(seq) = next
+        && let Some((header, hash)) = ledger.header_of_seq(seq)?
+    {
+        supervision::check_rights()?;
+        let header_seq = header.first_seq + header.count;
+        let positions = erased.within(header.first_seq, header_seq);
+        if !positions.is_empty() {
+            blocks.push(ListedBlock { id: header.id, hash, positions });
+        }
+        next = erased.first_from(header_seq + 1);
+    }
+    Ok(blocks)
+}
+
+impl ErasureFile {
+    /// Reads a file for the restore of a backup of the database `database_id`.
+    pub fn for_restore(text: &str, database_id: CollectionId) -> Result<ErasureFile> {
+        let file = ErasureFile::parse(text)?;
+        if file.database_id != database_id {
+            return Err(Error::invalid(format!(
+                "the file of erasures belongs to the database {}, and the backup to {database_id}; use the file that \
+                 `blockdb erasures` has printed for the database of this backup",
+                file.database_id
+            )));
+        }
+        Ok(file)
+    }
+
+    /// Joins the file of group 0 and those of further groups.
+    #[cfg(all(feature = "cluster", feature = "client"))]
+    pub fn join(root: &str, others: &[String]) -> Result<String> {
+        let mut whole = ErasureFile::parse(root)?;
+        for other in others {
+            whole.collections.extend(ErasureFile::parse(other)?.collections);
+        }
+        Ok(whole.into_text())
+    }
+
+    fn listed(&self, id: CollectionId) -> Option<&ListedCollection> {
+        self.collections.iter().find(|listed| listed.id == id)
+    }
+
+    /// Whether the collection was purged, with exactly the blocks of `ledger`.
+    pub fn has_purge_of(&self, id: CollectionId, ledger: &Ledger) -> bool {
+        let purged = self.listed(id).filter(|listed| listed.status == Status::Purged);
+        let last = purged.and_then(|listed| listed.blocks.last());
+        last.is_some_and(|last| last.hash == ledger.position().head)
+    }
+
+    /// Returns the listed records that still have their documents in `ledger`, before `end_seq`. Adds the result to
+    /// `applied`. `is_lost` says which errors of the ledger the restore passes over.
+    pub(crate) fn due(
+        &self,
+        descriptor: &Descriptor,
+        (ledger, is_lost): (&Ledger, &dyn Fn(&Error) -> bool),
+        end_seq: u64,
+        applied: &mut AppliedErasures,
+    ) -> Result<Due> {
+        let Some(listed) = self.listed(descriptor.id) else { return Ok(Due::default()) };
+        let name = &descriptor.name;
+        let mut other_blocks = 0;
+        let mut find = |blocks| {
+            with_documents(blocks, descriptor, (ledger, is_lost), end_seq, &mut other_blocks)
+        };
+        let erased = find(&listed.blocks[..])?;
+        let mut postponed = find(&listed.postponed[..])?;
+        postponed.remove(&erased);
+        if other_blocks > 0 {
+            applied.not_applied.push(format!(
+                "{name}: {other_blocks} blocks in the file of erasures differ from those of the backup, because the log went \
+                 on differently. Their records were restored"
+            ));
+        }
+        if descriptor.status != Status::Live {
+            let count = erased.count() + postponed.count();
+            if count > 0 {
+                applied.not_applied.push(format!(
+                    "{name}: {count} listed records keep their documents until the collection is purged, because it is dropped \
+                     in the backup"
+                ));
+            }
+            return Ok(Due::default());
+        }
+        if listed.status != Status::Live {
+            applied.not_applied.push(format!(
+                "{name}: the collection was dropped later, and the restore has brought it back. To remove it again, run \
+                 `blockdb drop {name} --purge --yes` on the restored database"
+            ));
+        }
+        if other_blocks > 0 && has_rules(descriptor)
+            || !listed.lineage.may_override(descriptor, end_seq)
+        {
+            return Ok(Due { doubted: erased, postponed, ..Due::default() });
+        }
+        applied.records += erased.count();
+        Ok(Due { now: erased, postponed, ..Due::default() })
+    }
+
+    /// The leaves that the file lists as erased from the collection `id`.
+    pub(crate) fn erased_from(&self, id: CollectionId) -> Positions {
+        let blocks = self.listed(id).into_iter().flat_map(|listed| &listed.blocks);
+        Positions::from_runs(blocks.flat_map(|block| block.positions.runs().iter().copied()))
+    }
+
+    /// Adds a remark if the file lists records that are newer than the restored logs, which have these numbers of blocks.
+    pub(crate) fn note_later(
+        &self,
+        blocks: &BTreeMap<CollectionId, u64>,
+        applied: &mut AppliedErasures,
+    ) {
+        let has_later = |listed: &&ListedCollection| {
+            let restored = blocks.get(&listed.id).copied().unwrap_or(0);
+            listed.blocks.iter().chain(&listed.postponed).any(|block| block.id >= restored)
+        };
+        let later = self.collections.iter().filter(has_later);
+        let names: Vec<&str> = later.map(|listed| listed.name.as_str()).collect();
+        if !names.is_empty() {
+            applied.not_applied.push(format!(
+                "{}: the file also lists records that are newer than the restored state. The file of the restored database \
+                 will lack them, so do not overwrite this one while later backups exist",
+                names.join(", ")
+            ));
+        }
+    }
+}
+
+/// Returns the records of `blocks` that have their documents in `ledger`, before `end_seq`. Counts the blocks that differ.
+fn with_documents(
+    blocks: &[ListedBlock],
+    descriptor: &Descriptor,
+    (ledger, is_lost): (&Ledger, &dyn Fn(&Error) -> bool),
+    end_seq: u64,
+    other_blocks: &mut u64,
+) -> Result<Positions> {
+    let mut due = Positions::default();
+    let mut earlier = Vec::new();
+    let mut reader = ledger.reader();
+    // Returns false after the end.
+    let mut add = |block: &ListedBlock| -> Result<bool> {
+        let found = ledger.header(block.id)?;
+        let Some((header, hash)) = found.filter(|(header, _)| header.first_seq < end_seq) else {
+            return Ok(false);
+        };
+        if hash != block.hash {
+            *other_blocks += 1;
+            return Ok(true);
+        }
+        let header_seq = header.first_seq + header.count;
+        for seq in block.positions.within(header.first_seq, header_seq).iter() {
+            let leaf = reader.read(seq)?.filter(|leaf| leaf.kind == LeafKind::Record);
+            let Some(leaf) = leaf.filter(|leaf| matches!(leaf.slot, Slot::Live { .. })) else {
+                continue;
+            };
+            due.push_last(seq);
+            // The earlier revisions of a personal key were erased before (`shard/read/keys.rs`). The file lacks those
+            // that have expired.
+            let mut prev_seq = leaf.prev_seq.filter(|_| descriptor.settings.personal_keys);
+            while let Some(seq) = prev_seq.filter(|seq| !due.contains(*seq)) {
+                let leaf = ledger.read(seq)?;
+                let leaf = leaf.filter(|leaf| matches!(leaf.slot, Slot::Live { .. }));
+                earlier.extend(leaf.is_some().then_some((seq, seq)));
+                prev_seq = leaf.and_then(|leaf| leaf.prev_seq);
+            }
+        }
+        Ok(true)
+    };
+    let mut unreadable = Positions::default();
+    for block in blocks {
+        match add(block) {
+            // The restore of a damaged backup may still find some of these documents.
+            Err(error) if is_lost(&error) => unreadable.add(&block.positions.within(0, end_seq)),
+            Ok(false) => break,
+            added => added.map(drop)?,
+        }
+    }
+    due.add(&unreadable);
+    due.add(&Positions::from_runs(earlier));
+    Ok(due)
+}

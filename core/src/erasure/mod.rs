@@ -1,0 +1,31 @@
+//! The calls that erase records or protect them: by key, by person and by age, legal holds, and the file that repeats
+//! erasures after a restore. `shard/erasure/` removes the documents from the files.
+
+pub mod expire;
+pub mod file;
+pub(crate) mod holds;
+pub mod records;
+pub(crate) mod removals;
+pub mod subjects;
+
+use std::sync::Arc;
+
+use crate::database::Database;
+use crate::database::scope::Scope;
+use crate::shard::Shard;
+use crate::transaction::LockManager;
+
+/// Erases and protects the records of a database.
+#[derive(Debug)]
+pub struct Eraser<'a> {
+    scope: Scope<'a>,
+    shard: &'a Arc<Shard>,
+    locks: &'a LockManager,
+}
+
+impl Database {
+    /// Erasures, expiry and legal holds.
+    pub fn eraser(&self) -> Eraser<'_> {
+        Eraser { scope: self.scope(), shard: &self.shard, locks: &self.locks }
+    }
+}

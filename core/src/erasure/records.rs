@@ -1,0 +1,153 @@
+//! Erasure of single records. Their documents disappear for ever, while their leaves and all proofs stay.
+
+use crate::collection::CollectionId;
+use crate::database::admin::refuse_system;
+use crate::erasure::Eraser;
+use crate::erasure::subjects::{Subject, plain};
+use crate::error::{Code, Error, Result, check_limit};
+use crate::limits::ERASURE_REASON_BYTES_MAX;
+use crate::proof::Positions;
+use crate::proof::assessment::removals::requested_reason;
+use crate::shard::erasure::removal::finish_erasures;
+use crate::shard::state::View;
+use crate::transaction::{self, Caller, Chosen, ErasedRevisions};
+
+/// Options of an erasure.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct EraseOptions {
+    /// The revisions of each key to erase.
+    pub revisions: ErasedRevisions,
+    /// Why the records are erased, for example the number of a request. It stays in the log for ever, so it must not
+    /// contain personal data.
+    pub reason: String,
+    /// Return when the erasure is logged, and remove the documents from the files in the background.
+    pub in_background: bool,
+}
+
+/// The result of an erasure.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ErasedRecords {
+    /// The number of records that this call has erased.
+    pub records: u64,
+    /// The position of the leaf that orders it. `None` if all records were erased before.
+    pub seq: Option<u64>,
+    /// Whether no file contains the documents any more, in a cluster on any node. Otherwise they are removed in the background.
+    pub is_removed: bool,
+}
+
+impl Eraser<'_> {
+    /// Erases the records with these keys. From now on, reading one of them returns `erased`.
+    pub fn erase(
+        &self,
+        name: &str,
+        keys: &[&str],
+        options: &EraseOptions,
+        caller: Caller,
+    ) -> Result<ErasedRecords> {
+        self.scope.check_writable()?;
+        refuse_system(name, "erased from")?;
+        check_reason(&options.reason)?;
+        let view = self.shard.snapshot().by_name(name)?.clone();
+        if view.collection.has_personal_keys {
+            keys.iter()
+                .filter(|key| !plain(key).is_empty())
+                .try_for_each(|key| Subject::new(key)?.check_reason(&options.reason))?;
+        }
+        let chosen = Chosen::Revisions(options.revisions);
+        let reason = &requested_reason(&options.reason);
+        let logged =
+            transaction::erase(self.shard, self.locks, &view, keys, chosen, reason, caller);
+        let logged = match logged {
+            Err(error) if error.code() == Code::NotFound && !options.in_background => {
+                return Err(self.finish_earlier(&view, error)?);
+            }
+            logged => logged?,
+        };
+        let id = view.collection.id;
+        let is_removed = !options.in_background && {
+            let is_removed_here = finish_erasures(self.shard, id)?;
+            self.unconfirmed_nodes(&[id])?.map_or(is_removed_here, |nodes| nodes.is_empty())
+        };
+        if is_removed && logged.records == 0 {
+            check_not_returned(&view, keys)?;
+        }
+        Ok(ErasedRecords { records: logged.records, seq: logged.seq, is_removed })
+    }
+
+    /// Completes the removals of earlier calls before `missing` is returned. An erased personal key is missing too, and the
+    /// caller takes this error as the proof that nothing is left of it.
+    fn finish_earlier(&self, view: &View, missing: Error) -> Result<Error> {
+        let ids = [view.collection.id];
+        if view.collection.erasures.load().leaves.is_empty() {
+            return Ok(missing);
+        }
+        if !self.shard.has_removed(&ids) {
+            finish_erasures(self.shard, view.collection.id)?;
+        }
+        if !view.collection.has_personal_keys {
+            return Ok(missing);
+        }
+        Ok(match self.unconfirmed_nodes(&ids)?.as_deref() {
+            None => missing,
+            Some([]) => {
+                missing.note("all nodes have removed the erased documents of this collection")
+            }
+            Some(nodes) => missing.note(describe_unconfirmed(nodes)),
+        })
+    }
+
+    /// Returns the nodes of the cluster that do not confirm, within some seconds, that no erased document of these collections
+    /// is in their files. `None` without a cluster.
+    pub(crate) fn unconfirmed_nodes(&self, ids: &[CollectionId]) -> Result<Option<Vec<u64>>> {
+        let Some(others) = self.scope.other_groups() else { return Ok(None) };
+        // A node keeps its log until the records in it are in blocks, and only the leader ends blocks.
+        match self.shard.seal_all() {
+            // The answers of the nodes show whether the next leader has done it.
+            Err(error) if error.code() == Code::NotLeader => {}
+            sealed => sealed?,
+        }
+        let applied = self.shard.snapshot().applied;
+        others.unconfirmed_nodes(self.shard.env.group, applied, ids).map(Some)
+    }
+}
+
+/// Names the nodes that have not confirmed a removal.
+pub(crate) fn describe_unconfirmed(nodes: &[u64]) -> String {
+    let nodes: Vec<String> = nodes.iter().map(u64::to_string).collect();
+    format!(
+        "these nodes have not confirmed that erased documents have left their files: {}. See `blockdb cluster status`, and \
+         repeat the erasure later",
+        nodes.join(", ")
+    )
+}
+
+pub(crate) fn check_reason(reason: &str) -> Result<()> {
+    match reason.trim().len() {
+        0 => Err(Error::invalid(
+            "an erasure needs a reason, for example the number of the request; it stays in the log for ever",
+        )),
+        found => check_limit("the length of a reason in bytes", found, ERASURE_REASON_BYTES_MAX),
+    }
+}
+
+#[cfg(test)]
+#[cfg(not(explored))]
+mod tests;
+
+/// Returns `corrupt` if an operator has put back a file or an object from before the erasure of these keys.
+fn check_not_returned(view: &View, keys: &[&str]) -> Result<()> {
+    let collection = &view.collection;
+    let mut seqs = Vec::new();
+    for key in keys {
+        let revisions = view.revisions(key.as_bytes())?.into_iter();
+        seqs.extend(revisions.filter(|it| collection.is_erased(it.seq)).map(|it| (it.seq, it.seq)));
+    }
+    let erased = Positions::from_runs(seqs);
+    for seq in erased.within(collection.ledger.archived_end()?, view.end_seq).iter() {
+        if !collection.read(seq)?.is_erased() {
+            let what = "a file is from before the erasure, and has the document; `blockdb repair` removes it";
+            return Err(Error::corrupt(&collection.dir, 0, what));
+        }
+    }
+    collection.ledger.check_not_returned(&erased)
+}

@@ -1,0 +1,127 @@
+//! The value that identifies a person, and which values and texts contain it.
+
+use std::borrow::Cow;
+
+use icu_normalizer::ComposingNormalizerBorrowed;
+
+use crate::document::Value;
+use crate::error::{Error, Result};
+
+/// Shorter identifiers occur in texts by chance.
+const CHARS_MIN: usize = 3;
+/// The same for numbers: the reason "request 2026-17" does not name the customers 2026 and 17.
+const DIGITS_MIN: usize = 6;
+
+/// The value that identifies a person.
+#[derive(Debug)]
+pub struct Subject<'a> {
+    /// Its plain form.
+    text: Cow<'a, str>,
+    lower: String,
+    /// The integer that is written as `text`.
+    number: Option<i64>,
+}
+
+/// How a value compares with a subject.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Likeness {
+    /// It is another value.
+    None,
+    /// It contains the subject next to other text or values, so it can also be about other people.
+    Within,
+    /// It differs only in letter case, which can make it the identifier of another person.
+    OtherCase,
+    /// It identifies the person.
+    Same,
+}
+
+impl<'a> Subject<'a> {
+    /// Fails with `invalid_argument` if `text` is empty or only white space.
+    pub fn new(text: &'a str) -> Result<Self> {
+        let text = plain(text);
+        if text.is_empty() {
+            return Err(Error::invalid("the subject is empty"));
+        }
+        // "007" and "+7" are not the number 7, which can identify another person.
+        let number = text.parse::<i64>().ok().filter(|number| number.to_string() == *text);
+        Ok(Subject { lower: text.to_lowercase(), text, number })
+    }
+
+    /// Compares a value of a marked field. Only e-mail addresses match in any letter case, because generated identifiers
+    /// such as `cus_Ab1` and `cus_aB1` belong to different people.
+    pub(super) fn compare(&self, value: &Value) -> Likeness {
+        match value {
+            Value::String(text) => match plain(text) {
+                text if text == self.text => Likeness::Same,
+                text if !self.differs_in_case(&text) => self.search(&text),
+                _ if self.text.contains('@') => Likeness::Same,
+                _ => Likeness::OtherCase,
+            },
+            Value::Object(fields) => self.search_all(fields.iter().map(|(_, field)| field)),
+            Value::Array(items) => self.search_all(items.iter()),
+            Value::Int(number) if self.number == Some(*number) => Likeness::Same,
+            Value::Float(float) if self.number.is_some_and(|it| is_exactly(*float, it)) => {
+                Likeness::Same
+            }
+            _ => Likeness::None,
+        }
+    }
+
+    /// Looks for the subject in a text that does not identify the person by itself.
+    pub(super) fn search(&self, text: &str) -> Likeness {
+        if self.is_in(text) { Likeness::Within } else { Likeness::None }
+    }
+
+    fn search_all<'v>(&self, values: impl Iterator<Item = &'v Value>) -> Likeness {
+        let best = values.map(|value| self.compare(value)).max();
+        best.unwrap_or(Likeness::None).min(Likeness::Within)
+    }
+
+    fn differs_in_case(&self, text: &str) -> bool {
+        match text.is_ascii() && self.text.is_ascii() {
+            true => text.eq_ignore_ascii_case(&self.text),
+            // Both directions, because the lower case of the Kelvin sign is "k" too.
+            false => {
+                text.to_lowercase() == self.lower && text.to_uppercase() == self.text.to_uppercase()
+            }
+        }
+    }
+
+    /// Whether `text` is the subject in any letter case, or contains it as a word.
+    pub(super) fn is_in(&self, text: &str) -> bool {
+        let text = plain(text).to_lowercase();
+        let is_number = self.text.bytes().all(|byte| byte.is_ascii_digit());
+        if self.text.chars().count() < if is_number { DIGITS_MIN } else { CHARS_MIN } {
+            return text == self.lower;
+        }
+        text.match_indices(self.lower.as_str()).any(|(at, found)| {
+            let (before, after) = (&text[..at], &text[at + found.len()..]);
+            !before.ends_with(char::is_alphanumeric) && !after.starts_with(char::is_alphanumeric)
+        })
+    }
+
+    /// Refuses the reason of an erasure if it names the person. The error does not, because the audit log stores it.
+    pub fn check_reason(&self, reason: &str) -> Result<()> {
+        match self.is_in(reason.trim()) {
+            false => Ok(()),
+            true => Err(Error::invalid(
+                "the reason names the person, and it would stay in the log for ever; nothing was erased. Use the \
+                 number of the request as the reason",
+            )),
+        }
+    }
+}
+
+/// `text` without white space and byte-order marks around it, and with composed letters (NFC).
+pub(crate) fn plain(text: &str) -> Cow<'_, str> {
+    let text = text.trim_matches(|it: char| it.is_whitespace() || it == '\u{FEFF}');
+    // NFC turns these three into ASCII. An address with the Kelvin sign must not find that of another person with "K".
+    match text.is_ascii() || text.contains(['\u{212A}', '\u{037E}', '\u{1FEF}']) {
+        true => Cow::Borrowed(text),
+        false => ComposingNormalizerBorrowed::new_nfc().normalize(text),
+    }
+}
+
+fn is_exactly(float: f64, number: i64) -> bool {
+    float.fract() == 0.0 && float as i128 == i128::from(number)
+}

@@ -1,0 +1,295 @@
+//! The manifest of a collection: the live table files with their levels, and the sequence number up
+//! to which the tables are complete. It is always replaced as a whole: written to a temporary file,
+//! synced, renamed, and the folder synced. So a reader finds either the old or the new list.
+//!
+//! Layout after the 64-byte file header (kind manifest, number 0), little-endian: watermark_seq
+//! u64, next_number u32, count u32, then per table number u32, level u8, file_bytes u64, entries
+//! u64, min_seq u64, max_seq u64, checksum u32, first key (u32 length, bytes), last key (the
+//! same). With the incompatible feature 1 the indexes follow: count u32, then per index id u32,
+//! built_seq u64, count u32 and its tables in the same form. With the incompatible feature 2 the erasures
+//! in the leaves below the watermark follow, see `encode_erasures`. With the incompatible feature 4 the ids of the indexes
+//! with `has_all_values` come before the erasures: count u32, then each id u32. The list counts only together with
+//! the incompatible feature 8. With the incompatible feature 16 the ids of those with `has_all_words` follow it in the
+//! same form. Last CRC-32C u32 over the whole body,
+//! seeded with the header's checksum and offset 64.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use super::footer::TableMeta;
+use super::frame::checksum;
+use super::read::get_varint;
+use super::writer::header_seed;
+use super::{LEVEL_COUNT_MAX, Malformed, Parsed};
+use crate::disk::fields::{Field, fields};
+use crate::disk::found::found;
+use crate::disk::header::{FileHeader, FileKind, HEADER_BYTES};
+use crate::disk::pool::FilePool;
+use crate::disk::replace::{Replacement, Synced};
+use crate::disk::{Access, Vfs, varint};
+use crate::error::{Result, Storage};
+use crate::host::bugs::bug;
+use crate::proof::{ErasureLeaf, Erasures, Positions};
+
+/// The name of the manifest file.
+pub const MANIFEST_NAME: &str = "MANIFEST";
+
+/// Incompatible feature flag of a manifest with indexes.
+const FEATURE_INDEXES: u32 = 1;
+/// Incompatible feature flag of a manifest with erasures.
+const FEATURE_ERASURES: u32 = 2;
+/// Incompatible feature flag of a manifest with indexes whose paths lead through arrays.
+const FEATURE_ELEMENTS: u32 = 4;
+/// Incompatible feature flag of a manifest in which these indexes also have the values behind names with dots.
+const FEATURE_DOTTED_NAMES: u32 = 8;
+/// Incompatible feature flag of a manifest with word indexes that have numbers and the words behind escapes.
+const FEATURE_ALL_WORDS: u32 = 16;
+
+/// The list of live tables.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Manifest {
+    /// All entries with lower sequence numbers are in the tables.
+    pub watermark_seq: u64,
+    /// The next free file number, for primary tables and index tables together.
+    pub next_number: u32,
+    /// The live tables, unordered.
+    pub tables: Vec<TableMeta>,
+    /// The tables of the secondary indexes.
+    pub indexes: Vec<IndexTables>,
+    /// The erasures in the leaves below the watermark.
+    pub erasures: Arc<Erasures>,
+}
+
+/// The live tables of one index.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct IndexTables {
+    /// The number of the index within the collection.
+    pub id: u32,
+    /// The progress of building the index: records below this sequence number are in the tables.
+    pub built_seq: u64,
+    /// The live tables, unordered.
+    pub tables: Vec<TableMeta>,
+    /// Whether the tables have entries for values in the objects of arrays and behind names with dots. False if no path of
+    /// the index can reach such a value, so that earlier versions can read the manifest.
+    pub has_all_values: bool,
+    /// Whether this is a word index whose tables have numbers and the words behind escapes.
+    pub has_all_words: bool,
+}
+
+impl Manifest {
+    /// The tables of the index `id`; empty if the manifest has none.
+    pub fn index(&self, id: u32) -> IndexTables {
+        let found = self.indexes.iter().find(|index| index.id == id);
+        found.cloned().unwrap_or(IndexTables { id, ..IndexTables::default() })
+    }
+
+    /// The entry of the index `id`, for changes. It is created if missing.
+    pub fn index_entry(&mut self, id: u32) -> &mut IndexTables {
+        let found = self.indexes.iter().position(|index| index.id == id);
+        let at = found.unwrap_or_else(|| {
+            self.indexes.push(IndexTables { id, ..IndexTables::default() });
+            self.indexes.len() - 1
+        });
+        &mut self.indexes[at]
+    }
+
+    /// All tables: those of the collection and those of its indexes.
+    pub fn all_tables(&self) -> impl Iterator<Item = &TableMeta> {
+        self.tables.iter().chain(self.indexes.iter().flat_map(|index| &index.tables))
+    }
+
+    /// Reads the manifest in `dir`. Returns `None` if there is none.
+    pub fn load(pool: &Arc<FilePool>, dir: &Path, owner: [u8; 16]) -> Result<Option<Self>> {
+        let path = dir.join(MANIFEST_NAME);
+        // Pooled handles cannot be used, because the file is replaced under its name.
+        let file = found(pool.vfs().open(&path, Access::Read)).during("open", &path)?;
+        let Some(file) = file else { return Ok(None) };
+        let header = header(owner);
+        let features = header.read_with(
+            FEATURE_INDEXES
+                | FEATURE_ERASURES
+                | FEATURE_ELEMENTS
+                | FEATURE_DOTTED_NAMES
+                | FEATURE_ALL_WORDS,
+            &*file,
+            &path,
+        )?;
+        let size = file.size().during("size", &path)?;
+        let body_bytes = usize::try_from(size.saturating_sub(HEADER_BYTES as u64)).ok();
+        let mut body = vec![0; body_bytes.unwrap_or(0)];
+        file.read_exact_at(&mut body, HEADER_BYTES as u64).during("read", &path)?;
+        let seed = header_seed(&header.encode_with(features));
+        Self::decode(&body, seed, features)
+            .map(Some)
+            .map_err(|what| what.at(&path, HEADER_BYTES as u64))
+    }
+
+    /// Replaces the manifest in `dir`. The table files that it names must be durable.
+    pub fn store(&self, vfs: &Arc<dyn Vfs>, dir: &Path, owner: [u8; 16]) -> Result<()> {
+        let synced = if bug!("skip_dir_sync") { Synced::Content } else { Synced::All };
+        Replacement::of(&dir.join(MANIFEST_NAME))
+            .synced(synced)
+            .write(&**vfs, &self.to_bytes(owner))
+    }
+
+    /// The content of the file.
+    pub fn to_bytes(&self, owner: [u8; 16]) -> Vec<u8> {
+        let features = if self.indexes.is_empty() { 0 } else { FEATURE_INDEXES }
+            | if self.erasures.leaves.is_empty() { 0 } else { FEATURE_ERASURES }
+            | if self.ids_with_all_words().is_empty() { 0 } else { FEATURE_ALL_WORDS }
+            | if self.ids_with_all_values().is_empty() {
+                0
+            } else {
+                FEATURE_ELEMENTS | FEATURE_DOTTED_NAMES
+            };
+        let header = header(owner).encode_with(features);
+        let mut bytes = header.to_vec();
+        self.encode(header_seed(&header), &mut bytes);
+        bytes
+    }
+
+    fn ids_with_all_values(&self) -> Vec<u32> {
+        self.indexes.iter().filter(|index| index.has_all_values).map(|index| index.id).collect()
+    }
+
+    fn ids_with_all_words(&self) -> Vec<u32> {
+        self.indexes.iter().filter(|index| index.has_all_words).map(|index| index.id).collect()
+    }
+
+    fn encode(&self, seed: u32, out: &mut Vec<u8>) {
+        let start = out.len();
+        (self.watermark_seq, self.next_number).put(out);
+        self.tables.put(out);
+        if !self.indexes.is_empty() {
+            self.indexes.put(out);
+        }
+        for ids in [self.ids_with_all_values(), self.ids_with_all_words()] {
+            if !ids.is_empty() {
+                ids.put(out);
+            }
+        }
+        if !self.erasures.leaves.is_empty() {
+            encode_erasures(&self.erasures, out);
+        }
+        checksum(seed, HEADER_BYTES as u64, &out[start..]).put(out);
+    }
+
+    fn decode(body: &[u8], seed: u32, features: u32) -> Parsed<Self> {
+        let cut_off = Malformed("the manifest is cut off");
+        let (mut rest, sum) = body.split_last_chunk().ok_or(cut_off)?;
+        if checksum(seed, HEADER_BYTES as u64, rest) != u32::from_le_bytes(*sum) {
+            return Err(Malformed("the manifest does not match its checksum"));
+        }
+        let invalid = Malformed("the manifest contains invalid tables");
+        let (watermark_seq, next_number, tables) = Field::take(&mut rest).ok_or(invalid)?;
+        let mut indexes: Vec<IndexTables> = match features & FEATURE_INDEXES {
+            0 => Vec::new(),
+            _ => Field::take(&mut rest).ok_or(invalid)?,
+        };
+        if features & FEATURE_ELEMENTS != 0 {
+            for id in <Vec<u32>>::take(&mut rest).ok_or(invalid)? {
+                indexes.iter_mut().find(|index| index.id == id).ok_or(invalid)?.has_all_values =
+                    features & FEATURE_DOTTED_NAMES != 0;
+            }
+        }
+        if features & FEATURE_ALL_WORDS != 0 {
+            for id in <Vec<u32>>::take(&mut rest).ok_or(invalid)? {
+                indexes.iter_mut().find(|index| index.id == id).ok_or(invalid)?.has_all_words =
+                    true;
+            }
+        }
+        let mut at = 0;
+        let erasures = Arc::new(match features & FEATURE_ERASURES {
+            0 => Erasures::default(),
+            _ => parse_erasures(rest, &mut at)?,
+        });
+        let manifest = Manifest { watermark_seq, next_number, tables, indexes, erasures };
+        let mut numbers = std::collections::BTreeSet::new();
+        let possible = manifest.all_tables().all(|table| {
+            table.number < next_number
+                && usize::from(table.level) < LEVEL_COUNT_MAX
+                && table.first_key <= table.last_key
+                && table.min_seq <= table.max_seq
+                && numbers.insert(table.number)
+        });
+        if at == rest.len() && possible { Ok(manifest) } else { Err(invalid) }
+    }
+}
+
+/// `has_all_values` and `has_all_words` are stored after all indexes.
+impl Field for IndexTables {
+    fn put(&self, out: &mut Vec<u8>) {
+        (self.id, self.built_seq).put(out);
+        self.tables.put(out);
+    }
+
+    fn take(bytes: &mut &[u8]) -> Option<Self> {
+        let (id, built_seq, tables) = Field::take(bytes)?;
+        Some(IndexTables { id, built_seq, tables, ..IndexTables::default() })
+    }
+}
+
+fields! {
+    TableMeta {
+        number, level, file_bytes, entries, min_seq, max_seq, checksum, first_key, last_key
+    }
+}
+
+/// Appends records, keys and the number of leaves, then per leaf `seq` after the last leaf, `seq - last`, and
+/// `last - first`. Then follow the number of runs of erased records, and per run `first` after the last run, and
+/// `last - first`. All are varints.
+fn encode_erasures(erasures: &Erasures, out: &mut Vec<u8>) {
+    varint::put(out, erasures.records);
+    varint::put(out, erasures.keys);
+    varint::put(out, erasures.leaves.len() as u64);
+    let mut before = 0;
+    for ErasureLeaf { seq, first, last } in &erasures.leaves {
+        put_all(out, [seq - before, seq - last, last - first]);
+        before = *seq;
+    }
+    varint::put(out, erasures.positions.runs().len() as u64);
+    let mut before = 0;
+    for (first, last) in erasures.positions.runs() {
+        put_all(out, [first - before, last - first]);
+        before = *last;
+    }
+}
+
+fn put_all<const N: usize>(out: &mut Vec<u8>, numbers: [u64; N]) {
+    numbers.into_iter().for_each(|number| varint::put(out, number));
+}
+
+fn parse_erasures(body: &[u8], at: &mut usize) -> Parsed<Erasures> {
+    let invalid = Malformed("the manifest contains invalid erasures");
+    let records = get_varint(body, at)?;
+    let keys = get_varint(body, at)?;
+    let count = get_varint(body, at)? as usize;
+    // Each leaf needs three bytes, and each run two.
+    let mut leaves = Vec::with_capacity(count.min(body.len()));
+    let mut before = 0u64;
+    for _ in 0..count {
+        let seq = before.checked_add(get_varint(body, at)?).ok_or(invalid)?;
+        let last = seq.checked_sub(get_varint(body, at)?).ok_or(invalid)?;
+        let first = last.checked_sub(get_varint(body, at)?).ok_or(invalid)?;
+        leaves.push(ErasureLeaf { seq, first, last });
+        before = seq;
+    }
+    let count = get_varint(body, at)? as usize;
+    let mut runs = Vec::with_capacity(count.min(body.len()));
+    let mut before = 0u64;
+    for _ in 0..count {
+        let first = before.checked_add(get_varint(body, at)?).ok_or(invalid)?;
+        let last = first.checked_add(get_varint(body, at)?).ok_or(invalid)?;
+        runs.push((first, last));
+        before = last;
+    }
+    let positions = Positions::from_runs(runs.iter().copied());
+    match positions.runs() == runs {
+        true => Ok(Erasures { positions, leaves, records, keys }),
+        false => Err(invalid),
+    }
+}
+
+fn header(owner: [u8; 16]) -> FileHeader {
+    FileHeader { kind: FileKind::Manifest, owner, number: 0 }
+}

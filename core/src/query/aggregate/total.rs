@@ -1,0 +1,309 @@
+//! Exact sums of integers, floats and decimal text. A float counts as the decimal that it prints as, so 1.1 + 2.2 is 3.3.
+//! Nothing is rounded while values are added, so the result does not depend on the order of the records.
+
+use std::fmt::Write;
+
+use crate::document::Value;
+use crate::query::column::texts::{MILLION, decimal_text};
+use crate::query::decimal::{Decimal, Printed};
+
+/// Significant digits that every float keeps (IEEE 754, DBL_DIG).
+const FLOAT_DIGITS: usize = 15;
+/// The most decimals that a currency has (ISO 4217).
+const CURRENCY_DECIMALS: i32 = 4;
+/// The decimal digits in one limb of [`Limbs`].
+const LIMB_DIGITS: i32 = 18;
+const LIMB: i128 = 10_i128.pow(LIMB_DIGITS as u32);
+/// The further limbs of a quotient. A count has at most 19 digits, so it keeps more digits than a float has.
+const QUOTIENT_LIMBS: i32 = 3;
+
+/// The sum of some numbers.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Total {
+    /// The number of numbers.
+    count: u64,
+    /// The sum of the integers. 2^63 numbers of 64 bits fit.
+    whole: i128,
+    /// The sum of ordinary amounts among the floats, in millionths. They are added without being printed.
+    millionths: i64,
+    /// The sum of all other values.
+    rest: Limbs,
+    /// The most decimals of a text.
+    scale: u16,
+    has_floats: bool,
+    has_texts: bool,
+    /// Whether a float has so many digits that it is the rounded result of a computation, such as 1/3, and not an amount.
+    has_rounded: bool,
+}
+
+/// Why a sum has no value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Overflow;
+
+impl Total {
+    /// Adds a number or a decimal text. Returns false for other values.
+    #[inline]
+    pub fn add(&mut self, value: &Value) -> bool {
+        match value {
+            Value::Int(int) => self.whole += i128::from(*int),
+            Value::Float(float) if self.add_millionths(*float) => self.has_floats = true,
+            // Logs write an empty text for a missing number.
+            Value::String(text) if text.is_empty() => return true,
+            _ if self.add_digits(value) => {}
+            _ => return false,
+        }
+        self.count += 1;
+        true
+    }
+
+    /// Adds `count` integers with this sum.
+    pub fn add_integers(&mut self, count: u64, sum: i128) {
+        self.count += count;
+        self.whole += sum;
+    }
+
+    /// Adds `count` numbers of at most 15 digits, whose sum is given in millionths.
+    pub fn add_amounts(&mut self, count: u64, millionths: i128, has_floats: bool) {
+        self.add_integers(count, millionths / 1_000_000);
+        self.has_floats |= has_floats;
+        let fraction = (millionths % 1_000_000) as i64;
+        match self.millionths.checked_add(fraction) {
+            Some(sum) => self.millionths = sum,
+            None => self.rest.add(-1, i128::from(fraction) * (LIMB / 1_000_000)),
+        }
+    }
+
+    /// Adds `count` decimal texts with at most `scale` decimals, whose sum is given in millionths.
+    pub fn add_texts(&mut self, count: u64, millionths: i128, scale: u8) {
+        self.add_amounts(count, millionths, false);
+        (self.has_texts, self.scale) = (true, self.scale.max(scale.into()));
+    }
+
+    /// Adds the numbers of another sum.
+    pub fn merge(&mut self, other: &Total) {
+        self.add_integers(other.count, other.whole);
+        self.add_amounts(0, other.millionths.into(), other.has_floats);
+        for (place, multiple) in &other.rest.0 {
+            self.rest.add(*place, *multiple);
+        }
+        self.scale = self.scale.max(other.scale);
+        self.has_texts |= other.has_texts;
+        self.has_rounded |= other.has_rounded;
+    }
+
+    /// Adds a float if it prints with at most six decimals and 15 digits. No other decimal of 15 digits gives this float.
+    fn add_millionths(&mut self, float: f64) -> bool {
+        let millionths = (float * 1e6 + 0.5_f64.copysign(float)) as i64;
+        let is_exact = float.abs() < 1e9 && millionths as f64 / 1e6 == float;
+        let sum = self.millionths.checked_add(millionths).filter(|_| is_exact);
+        self.millionths = sum.unwrap_or(self.millionths);
+        sum.is_some()
+    }
+
+    fn add_digits(&mut self, value: &Value) -> bool {
+        let mut space = Printed::default();
+        let Some(decimal) = Decimal::of(value, &mut space) else { return false };
+        if matches!(value, Value::String(_)) {
+            self.has_texts = true;
+            self.scale = self.scale.max(decimal.scale);
+        } else {
+            self.has_floats = true;
+            self.has_rounded |= decimal.precision() > FLOAT_DIGITS
+                && !(-CURRENCY_DECIMALS..=0).contains(&decimal.last());
+        }
+        self.rest.add_decimal(&decimal);
+        true
+    }
+
+    /// The memory for the limbs.
+    pub fn bytes(&self) -> u64 {
+        (self.rest.0.capacity() * size_of::<(i32, i128)>()) as u64
+    }
+
+    /// Whether the sum surely has a value.
+    pub fn is_small(&self) -> bool {
+        self.rest.0.is_empty() && i64::try_from(self.whole).is_ok()
+    }
+
+    /// The sum, or null if there are no values. It is an integer if all values are integers. It is decimal text if a value
+    /// is, or if no float prints as the sum. Only a sum with floats that were rounded before is rounded, too.
+    pub fn sum(&self) -> Result<Value, Overflow> {
+        if self.count == 0 {
+            return Ok(Value::Null);
+        }
+        if !self.has_floats && !self.has_texts {
+            return i64::try_from(self.whole).map(Value::Int).map_err(|_| Overflow);
+        }
+        if let Some(sum) = self.sum_of_millionths() {
+            return Ok(sum);
+        }
+        let text = self.divided_by(1, 0);
+        let exact = Decimal::of_sum(&text).ok_or(Overflow)?;
+        if !self.has_texts {
+            let float = float_of(&text)?;
+            let prints_as_sum = Decimal::of(&float, &mut Printed::default())
+                .is_some_and(|printed| printed.compare(&exact).is_eq());
+            if prints_as_sum || self.has_rounded {
+                return Ok(float);
+            }
+        }
+        Ok(Value::String(exact.text(self.scale)))
+    }
+
+    /// The same as [`Total::sum`] for ordinary amounts, without the limbs.
+    fn sum_of_millionths(&self) -> Option<Value> {
+        let whole = i64::try_from(self.whole).ok().filter(|_| self.rest.0.is_empty())?;
+        let sum = whole.checked_mul(MILLION)?.checked_add(self.millionths)?;
+        match self.has_texts {
+            true => Some(decimal_text(sum, self.scale.try_into().ok()?).into()),
+            false => (sum.unsigned_abs() < 10_u64.pow(FLOAT_DIGITS as u32))
+                .then(|| Value::Float(sum as f64 / MILLION as f64)),
+        }
+    }
+
+    /// The float that is closest to the average. Null if there are no values.
+    pub fn average(&self) -> Result<Value, Overflow> {
+        match self.count {
+            0 => Ok(Value::Null),
+            count if self.has_floats || self.has_texts => {
+                float_of(&self.divided_by(count, QUOTIENT_LIMBS))
+            }
+            count => Ok(Value::Float(self.whole as f64 / count as f64)),
+        }
+    }
+
+    /// The sum divided by `divisor`, as digits and an exponent. The division ends `more_limbs` after the last limb.
+    fn divided_by(&self, divisor: u64, more_limbs: i32) -> String {
+        let mut all = self.rest.clone();
+        all.add(0, self.whole);
+        all.add(-1, i128::from(self.millionths) * (LIMB / 1_000_000));
+        let lowest = all.0.iter().map(|(place, _)| *place).min().unwrap_or(0) - more_limbs;
+        let (sign, limbs) = match all.carried(lowest, 1) {
+            Some(limbs) => ("", limbs),
+            None => ("-", all.carried(lowest, -1).unwrap_or_default()),
+        };
+        let mut text = sign.to_owned();
+        let mut remainder = 0;
+        let divisor = i128::from(divisor);
+        for limb in limbs.iter().rev() {
+            let dividend = remainder * LIMB + limb;
+            remainder = dividend % divisor;
+            // Writing to a string cannot fail.
+            let _ = write!(text, "{:018}", (dividend / divisor) as u64);
+        }
+        format!("{text}e{}", lowest * LIMB_DIGITS)
+    }
+}
+
+fn float_of(text: &str) -> Result<Value, Overflow> {
+    text.parse().ok().filter(|float: &f64| float.is_finite()).map(Value::Float).ok_or(Overflow)
+}
+
+/// A decimal number of any size, as places and multiples of 10^(18 × place). Nothing is carried while values are added:
+/// each is below 10^18, so 2^63 of them fit into a limb.
+#[derive(Clone, Debug, Default)]
+struct Limbs(Vec<(i32, i128)>);
+
+impl Limbs {
+    fn add(&mut self, place: i32, multiple: i128) {
+        match self.0.iter_mut().find(|(at, _)| *at == place) {
+            Some((_, sum)) => *sum += multiple,
+            None => {
+                self.0.reserve_exact(1);
+                self.0.push((place, multiple));
+            }
+        }
+    }
+
+    fn add_decimal(&mut self, decimal: &Decimal<'_>) {
+        let sign = if decimal.is_negative { -1 } else { 1 };
+        let mut multiple = 0_i64;
+        let last = decimal.last();
+        for (digit, power) in decimal.digits().zip((last..=decimal.first).rev()) {
+            multiple = multiple * 10 + i64::from(digit);
+            let within = power.rem_euclid(LIMB_DIGITS);
+            if within == 0 || power == last {
+                let whole = sign * multiple * 10_i64.pow(within as u32);
+                self.add(power.div_euclid(LIMB_DIGITS), i128::from(whole));
+                multiple = 0;
+            }
+        }
+    }
+
+    /// The number times `sign` as limbs below 10^18, from the place `lowest` upwards. `None` if it is negative.
+    fn carried(&self, lowest: i32, sign: i128) -> Option<Vec<i128>> {
+        let highest = self.0.iter().map(|(place, _)| *place).max().unwrap_or(lowest);
+        // Two more limbs take all that is carried from 128 bits.
+        let mut limbs = vec![0; (highest - lowest) as usize + 3];
+        for (place, multiple) in &self.0 {
+            limbs[(place - lowest) as usize] = sign * multiple;
+        }
+        let mut carry = 0;
+        for limb in &mut limbs {
+            let sum = *limb + carry;
+            (*limb, carry) = (sum.rem_euclid(LIMB), sum.div_euclid(LIMB));
+        }
+        (carry == 0).then_some(limbs)
+    }
+}
+
+#[cfg(test)]
+#[cfg(not(explored))]
+mod tests {
+    use super::*;
+
+    fn total(values: impl IntoIterator<Item = impl Into<Value>>) -> Total {
+        let mut total = Total::default();
+        values.into_iter().for_each(|value| assert!(total.add(&value.into())));
+        total
+    }
+
+    #[test]
+    fn integers_are_added_exactly_or_not_at_all() {
+        assert_eq!(total([i64::MAX, -1, 1]).sum(), Ok(Value::Int(i64::MAX)));
+        assert_eq!(total([i64::MAX, 1]).sum(), Err(Overflow));
+        assert_eq!(total([i64::MAX, 1, -1]).sum(), Ok(Value::Int(i64::MAX)));
+        assert_eq!(total([i64::MIN, i64::MIN]).average(), Ok(Value::Float(i64::MIN as f64)));
+    }
+
+    #[test]
+    fn floats_of_all_sizes_are_added_exactly() {
+        assert_eq!(total([0.1; 10]).sum(), Ok(Value::Float(1.0)));
+        assert_eq!(total([1e300, 1e-300, -1e300]).sum(), Ok(Value::Float(1e-300)));
+        let mixed = [Value::Int((1 << 53) + 1), Value::Float(0.5), Value::Int(-(1 << 53))];
+        assert_eq!(total(mixed).sum(), Ok(Value::Float(1.5)));
+        assert_eq!(total([f64::MAX, f64::MAX]).sum(), Err(Overflow));
+        assert_eq!(total([f64::MAX, f64::MAX]).average(), Ok(Value::Float(f64::MAX)));
+        // The millionths of these do not fit into 64 bits.
+        let sum = total(std::iter::repeat_n(999_999_999.99, 10_000)).sum();
+        assert_eq!(sum, Ok(Value::Float(9_999_999_999_900.0)));
+    }
+
+    #[test]
+    fn amounts_from_columns_give_the_sum_of_their_values() {
+        for (texts, millionths, scale) in
+            [(["1.50", "-2.25"], -750_000, 2), (["1.5", "1.5"], 3_000_000, 1)]
+        {
+            let mut added = Total::default();
+            added.add_texts(2, millionths, scale);
+            assert_eq!(
+                (added.sum(), added.average()),
+                (total(texts).sum(), total(texts).average())
+            );
+        }
+    }
+
+    #[test]
+    fn floats_of_different_sizes_need_memory() {
+        assert_eq!(total([1_i64, 2]).bytes() + total([19.99, -0.005]).bytes(), 0);
+        let floats = (-300..300).step_by(20).map(|exponent| 10_f64.powi(exponent));
+        assert!(total(floats).bytes() >= 30 * 8);
+    }
+
+    #[test]
+    fn other_values_are_not_numbers() {
+        let mut total = Total::default();
+        assert!(!total.add(&Value::from("1,5")) && !total.add(&Value::Bool(true)));
+        assert_eq!((total.sum(), total.average()), (Ok(Value::Null), Ok(Value::Null)));
+    }
+}

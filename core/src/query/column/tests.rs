@@ -1,0 +1,216 @@
+//! Tests of single columns. `shard/columns/tests` compares the results of queries with and without them.
+
+use std::borrow::Cow;
+
+use proptest::prelude::*;
+
+use super::numbers::Scale;
+use super::texts::Notation;
+use super::*;
+use crate::doc;
+use crate::document::Timestamp;
+use crate::query::{Encoded, Target};
+
+fn one(value: &Value) -> RowValues<'_> {
+    Reached::One(Cow::Borrowed(value)).into()
+}
+
+fn bytes_of(values: &[Value]) -> Bytes {
+    let mut builder = Builder::new(1 << 20);
+    let mut bytes = Vec::new();
+    values.iter().for_each(|value| builder.push(&one(value)));
+    builder.finish(&mut bytes);
+    bytes.into()
+}
+
+/// The column of these values, after checking that it has each of them.
+fn column(values: &[Value]) -> Column {
+    let column = Column::parse(&bytes_of(values)).unwrap();
+    assert!(column.is_sound());
+    for (row, value) in (0..).zip(values) {
+        assert!(column.has(row, &one(value)), "{value:?}");
+        if column.code(row) != OTHER {
+            let mut found = Vec::new();
+            let mut expected = Vec::new();
+            column.encode(column.code(row), &mut found).unwrap();
+            order::encode(value, false, &mut expected);
+            assert_eq!(found, expected, "{value:?}");
+        }
+    }
+    column
+}
+
+fn scale(values: &[Value]) -> Option<Scale> {
+    column(values).only_numbers().map(|numbers| numbers.scale)
+}
+
+#[test]
+fn numbers_and_times_of_one_notation_need_no_list() {
+    let amounts = |are_whole_ones_integers| Some(Scale::Amounts { are_whole_ones_integers });
+    let texts = |digits, offset| Notation::of_rfc_3339(digits, offset).map(Scale::Times);
+    let like = |text| Some(Scale::Times(Notation::of(text).unwrap()));
+    let decimals = |digits| Some(Scale::Decimals { digits });
+    let cases: [(&[Value], _); 23] = [
+        (&["2026-01-31".into(), "1969-12-31".into()], like("2000-01-01")),
+        (&["2026-01-31 12:00:00".into()], like("2000-01-01 00:00:00")),
+        (&["2026-01-31 12:00:00.25+01".into()], like("2000-01-01 00:00:00.00+01")),
+        (&["2026-01-31T12:00:00.25Z".into(), "2026-01-31T12:00:01Z".into()], texts(0, None)),
+        (&["2026-02-30".into()], None),
+        (&["12.50".into(), "-0.05".into(), "9000000000000.00".into()], decimals(2)),
+        (&["12.25".into(), "12.5".into(), "3".into()], decimals(0)),
+        (&["12.50".into(), "12.5".into()], None),
+        (&["-0.00".into()], None),
+        (&["012.5".into()], None),
+        (&["12".into()], None),
+        (&[7.into(), Value::Null, (-3).into()], Some(Scale::Integers)),
+        (&[12.into(), 19.99.into()], amounts(true)),
+        (&[12.0.into(), 0.000_001.into()], amounts(false)),
+        (&[Timestamp::from_micros(-5).into()], Some(Scale::Timestamps)),
+        (&["2026-01-31T12:00:00Z".into(), "1969-12-31T23:59:59Z".into()], texts(0, None)),
+        (&["2026-01-31T12:00:00.250Z".into(), "2026-01-31T12:00:01.000Z".into()], texts(3, None)),
+        (&["2026-01-31T00:10:00.000001-00:30".into()], texts(6, Some(-30))),
+        (&["2026-01-31T12:00:00Z".into(), "2026-01-31T12:00:00+00:00".into()], None),
+        (&["9999-01-31T12:00:00Z".into()], None),
+        (&[12.into(), 12.0.into()], None),
+        (&[(1.0 / 3.0).into()], None),
+        (&[i64::MIN.into(), 1.into(), i64::MAX.into()], None),
+    ];
+    for (values, expected) in cases {
+        let repeated: Vec<Value> = values.iter().cycle().take(100).cloned().collect();
+        assert_eq!(scale(&repeated), expected, "{values:?}");
+    }
+}
+
+#[test]
+fn a_code_has_only_the_bits_that_the_values_need() {
+    let seconds =
+        (0..4096).map(|at| Timestamp::from_micros((1_800_000_000 + at) * 1_000_000).into());
+    assert!(bytes_of(&seconds.collect::<Vec<_>>()).len() < 4096 * 13 / 8 + 64);
+    let actions = (0..4096).map(|at| format!("action {}", at % 6).into());
+    assert!(bytes_of(&actions.collect::<Vec<_>>()).len() < 4096 * 3 / 8 + 160);
+}
+
+#[test]
+fn a_few_exceptions_among_many_numbers_are_left_to_their_records() {
+    let mut values: Vec<Value> = (0..1000).map(Value::from).collect();
+    values[0] = "unknown".into();
+    let found = column(&values);
+    assert!(found.numbers().is_some() && found.only_numbers().is_none());
+    assert_eq!((found.code(0), found.code(1)), (OTHER, FIRST));
+}
+
+#[test]
+fn long_values_and_those_without_an_exact_entry_are_left_to_their_records() {
+    let values =
+        ["x".repeat(300).into(), (-0.0).into(), Value::Array(vec![2.0.into()]), "x".into()];
+    let found = column(&values);
+    assert_eq!(found.codes(&[0, 1, 2, 3]).collect::<Vec<_>>(), [OTHER, OTHER, OTHER, FIRST]);
+    let mut builder = Builder::new(7);
+    let mut bytes = Vec::new();
+    for text in ["a", "b", "c", "a"] {
+        builder.push(&one(&text.into()));
+    }
+    builder.finish(&mut bytes);
+    let full = Column::parse(&bytes.into()).unwrap();
+    assert_eq!(full.codes(&[0, 1, 2, 3]).collect::<Vec<_>>(), [FIRST, FIRST + 1, OTHER, FIRST]);
+}
+
+#[test]
+fn times_of_the_first_version_count_in_utc() {
+    let mut bytes = Vec::new();
+    let digits = 3_u8;
+    let offset_minutes = Some((-30_i16).cast_unsigned());
+    let noon_s = 43_200_i64;
+    (3_u8, digits, offset_minutes, noon_s * 1_000_000_000, 250_000_000_u64, 4_u64).put(&mut bytes);
+    let numbers = Numbers::take(&mut &bytes[..]).unwrap();
+    assert_eq!(numbers.value(FIRST + 1), "1970-01-01T11:30:00.250-00:30".into());
+    assert_eq!(numbers.seconds().unwrap()(FIRST + 4), noon_s + 1);
+}
+
+#[test]
+fn the_values_in_arrays_are_kept_and_verified() {
+    let documents = [
+        doc! { "a": { "n": 1 } },
+        doc! { "a": [{ "n": 2 }, 7, {}, { "n": 3 }] },
+        doc! { "a": [{ "m": 1 }] },
+        doc! { "a": [{ "m": 1 }], "a.n": 4 },
+        doc! { "a": vec![doc! { "n": 5 }.to_object(); 9] },
+    ];
+    let target = Target::parse("a.n").unwrap();
+    let provenance = Default::default();
+    let record = |document| Encoded { key: "k", seq: 1, time_us: 0, provenance, document };
+    let records = documents.each_ref().map(record);
+    let values = records.each_ref().map(|record| RowValues::of(record, &target).unwrap());
+    // There is room for 12 elements.
+    let mut builder = Builder::new(48);
+    let mut bytes = Vec::new();
+    values.iter().for_each(|values| builder.push(values));
+    builder.finish(&mut bytes);
+    let column = Column::parse(&bytes.clone().into()).unwrap();
+    assert!(column.is_sound());
+    let objects: Vec<_> = (0..5).map(|row| column.objects(row, "a".len())).collect();
+    assert_eq!(objects, [None, Some(3), Some(0), None, None]);
+    assert_eq!(column.spread(&[1, 4]).lacking().collect::<Vec<_>>(), [1]);
+    for (row, own) in (0..4).zip(&values) {
+        assert_eq!(values.iter().filter(|it| column.has(row, it)).count(), 1, "{row}");
+        assert!(column.has(row, own), "{row}");
+    }
+    for (at, bit) in (0..bytes.len()).flat_map(|at| (0..8).map(move |bit| (at, bit))) {
+        let mut changed = bytes.clone();
+        changed[at] ^= 1 << bit;
+        if let Some(column) = Column::parse(&changed.into()).filter(Column::is_sound) {
+            let rows: Vec<Row> = (0..column.rows() as Row).collect();
+            assert!(column.different_elements(&rows).0.len() >= rows.len());
+        }
+    }
+}
+
+fn any_value() -> impl Strategy<Value = Value> {
+    prop_oneof![
+        Just(Value::Null),
+        any::<i64>().prop_map(Value::Int),
+        (-9..9_i64).prop_map(Value::Int),
+        (-999..999).prop_map(|cents| Value::Float(f64::from(cents) / 100.0)),
+        proptest::num::f64::NORMAL.prop_map(Value::Float),
+        "[ab\\x00]{0,3}".prop_map(Value::String),
+        "-?[0-9]{1,2}\\.[0-9]{0,7}|20[0-9]{2}-0[1-9]-[0-3][0-9]( 10:00:0[0-9])?"
+            .prop_map(Value::String),
+        "20[0-9]{2}-0[1-9]-1[0-9]T1[0-9]:00:00(\\.[0-9]{1,9})?(Z|[+-]0[0-9]:30)"
+            .prop_map(Value::String),
+    ]
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(crate::cases::cases(2500)))]
+
+    #[test]
+    fn codes_have_the_order_of_their_values(values in prop::collection::vec(any_value(), 0..8)) {
+        let column = column(&values);
+        let mut known: Vec<_> = (0..).map(|row| column.code(row)).take(values.len()).zip(&values).collect();
+        known.retain(|(code, _)| *code != OTHER);
+        known.sort_by_key(|(code, _)| *code);
+        let beginning = |(_, value): &(u64, &Value)| {
+            let mut encoded = Vec::new();
+            order::encode(value, false, &mut encoded);
+            encoded.truncate(column.ordered_bytes().unwrap_or(usize::MAX));
+            encoded
+        };
+        prop_assert!(known.iter().map(beginning).is_sorted());
+    }
+
+    #[test]
+    fn changed_bytes_are_refused_or_can_be_read(
+        values in prop::collection::vec(any_value(), 1..8),
+        (at, mask) in (any::<usize>(), 1..=u8::MAX),
+    ) {
+        let mut bytes = bytes_of(&values).to_vec();
+        let at = at % bytes.len();
+        bytes[at] ^= mask;
+        if let Some(column) = Column::parse(&bytes.into()).filter(Column::is_sound) {
+            for code in (0..column.rows()).map(|row| column.code(row as Row)) {
+                let error = column.value(code).err().map(|error| error.code());
+                prop_assert!(matches!(error, None | Some(Code::Corrupt)));
+            }
+        }
+    }
+}

@@ -1,0 +1,444 @@
+//! The keys of a document in an index: the concatenated encodings of its field values. The caller
+//! adds the sequence number as the rank of each entry.
+//!
+//! A missing field is stored as null. An array has one entry for each element and one for the whole
+//! array, so that "contains", equality with the array, and "exists" can be found, even for `[]`.
+//! Only one field per index and document may be an array, because the entries of two arrays would
+//! multiply.
+//!
+//! A whole array, and an element that is itself an array, is stored as the SHA-256 of its encoding.
+//! This allows arrays that are longer than an index value. It is sufficient because arrays are only
+//! searched by equality: an index with arrays provides no order. All other values are stored as
+//! [`order::encode`] writes them.
+//!
+//! `index_key/elements.rs` has the keys for paths that lead through arrays, and `words/` those of a word index.
+
+mod earlier;
+mod elements;
+
+use std::borrow::{Borrow, Cow};
+use std::collections::BTreeSet;
+
+use sha2::{Digest, Sha256};
+
+pub use self::elements::OVERFLOW_KEY;
+use super::order::{self, tag};
+use super::words::WordFields;
+use super::{FieldPath, Reached, Target};
+use crate::document::{Object, Value};
+use crate::error::{Error, Result, check_limit};
+use crate::limits::{
+    INDEX_ELEMENTS_MAX, INDEX_FIELDS_MAX, INDEX_KEYS_BYTES_MAX, INDEX_VALUE_BYTES_MAX,
+};
+
+/// One field of an index.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct IndexField {
+    /// A field of the document, or `$actor`.
+    pub target: Target,
+    /// Whether values are in descending order.
+    pub descending: bool,
+}
+
+impl IndexField {
+    /// The values of the field for a document that `actor` wrote.
+    fn reached<'a>(&self, document: &'a Object, actor: &'a Value) -> Reached<'a> {
+        match self.target.field() {
+            Some(path) => Reached::in_object(document, path),
+            None => Reached::One(Cow::Borrowed(actor)),
+        }
+    }
+}
+
+/// The fields of an index, in order.
+///
+/// ```
+/// use blockdb::internals::query::IndexFields;
+/// use blockdb::doc;
+///
+/// let fields = IndexFields::parse(&["section", "-size"])?;
+/// let keys = fields.keys(&doc! { "section": ["games", "new"], "size": 12 }.to_object())?;
+/// assert_eq!((keys.keys.len(), keys.from_array), (3, true));
+/// # Ok::<(), blockdb::Error>(())
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct IndexFields {
+    /// The fields whose values are in the keys. A word index has none.
+    values: Vec<IndexField>,
+    words: Option<WordFields>,
+}
+
+/// The index entries of one document.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IndexKeys {
+    /// The keys without the sequence number, sorted and unique.
+    pub keys: Vec<Vec<u8>>,
+    /// Whether a field is an array or is in one. The index then contains arrays.
+    pub from_array: bool,
+    /// Whether a path leads through an array to a value, or a value behind a name with a dot exceeds a limit.
+    pub from_elements: bool,
+    /// Whether all fields are missing or null. A sparse index omits such a document.
+    pub all_missing: bool,
+}
+
+impl IndexFields {
+    /// Parses one to sixteen paths; `-path` means descending, and `$words(path)` a word index. Returns
+    /// `invalid_argument` with the invalid path.
+    pub fn parse<S: AsRef<str>>(fields: &[S]) -> Result<Self> {
+        if fields.is_empty() {
+            return Err(Error::invalid("the index has no fields; name at least one"));
+        }
+        check_limit("the number of fields of an index", fields.len(), INDEX_FIELDS_MAX)?;
+        let fields: Vec<&str> = fields.iter().map(AsRef::as_ref).collect();
+        if fields.iter().any(|field| WordFields::is_meant_by(field)) {
+            return Ok(IndexFields {
+                values: Vec::new(),
+                words: Some(WordFields::parse(&fields)?),
+            });
+        }
+        let mut parsed: Vec<IndexField> = Vec::with_capacity(fields.len());
+        for text in fields {
+            let (path, descending) = direction(text);
+            let target = Target::parse(path)?;
+            if !matches!(target, Target::Field(_) | Target::Actor) {
+                return Err(Error::invalid(format!(
+                    "an index can contain only fields of the document and $actor; {path} is the \
+                     record's own value"
+                )));
+            }
+            if parsed.iter().any(|field| field.target == target) {
+                return Err(Error::invalid(format!("the index field {path} is given twice")));
+            }
+            parsed.push(IndexField { target, descending });
+        }
+        Ok(IndexFields { values: parsed, words: None })
+    }
+
+    /// The texts of a word index; `None` for an index of values.
+    pub fn words(&self) -> Option<&WordFields> {
+        self.words.as_ref()
+    }
+
+    /// The fields in order.
+    pub fn fields(&self) -> &[IndexField] {
+        &self.values
+    }
+
+    /// The fields as users write them; `-path` means descending.
+    pub fn to_strings(&self) -> Vec<String> {
+        if let Some(words) = &self.words {
+            return words.to_strings();
+        }
+        let sign = |field: &IndexField| if field.descending { "-" } else { "" };
+        self.values.iter().map(|field| format!("{}{}", sign(field), field.target)).collect()
+    }
+
+    /// The position of a path among the fields.
+    pub fn position(&self, path: &FieldPath) -> Option<usize> {
+        self.values.iter().position(|field| field.target.field() == Some(path))
+    }
+
+    /// The position of `$actor` among the fields.
+    pub fn actor_position(&self) -> Option<usize> {
+        self.values.iter().position(|field| field.target == Target::Actor)
+    }
+
+    /// Whether `target` is one of the fields.
+    pub fn has(&self, target: &Target) -> bool {
+        self.values.iter().any(|field| field.target == *target)
+    }
+
+    /// Whether a path can lead through an array or to a name with a dot ([`FieldPath::is_nested`]).
+    pub fn is_nested(&self) -> bool {
+        self.values.iter().any(|field| field.target.field().is_some_and(FieldPath::is_nested))
+    }
+
+    /// Whether the keys of a document can depend on its top-level field `name`.
+    pub(crate) fn reads(&self, name: &[u8]) -> bool {
+        if let Some(words) = &self.words {
+            return words.reads(name);
+        }
+        self.values
+            .iter()
+            .filter_map(|field| field.target.field())
+            .any(|path| path.can_begin_with(name))
+    }
+
+    /// The keys of a document. Returns `too_large` if a value or the number of array elements
+    /// exceeds its limit, and `invalid_argument` if two fields are arrays. Both errors name the
+    /// fields. Values in the objects of an array, and values behind names with dots, are never the reason
+    /// for an error, because earlier versions have stored such records.
+    pub fn keys(&self, document: &Object) -> Result<IndexKeys> {
+        self.keys_by(document, None)
+    }
+
+    /// [`IndexFields::keys`] for a document that `actor` wrote.
+    pub fn keys_by(&self, document: &Object, actor: Option<&str>) -> Result<IndexKeys> {
+        if let Some(words) = &self.words {
+            let keys = words.keys(document);
+            return Ok(IndexKeys {
+                keys,
+                from_array: false,
+                from_elements: false,
+                all_missing: false,
+            });
+        }
+        let actor = self.actor_value(actor);
+        match self.direct_keys(document, &actor) {
+            Ok((keys, false)) => Ok(keys),
+            Ok((_, true)) => Ok(self.element_keys(document, &actor)),
+            Err(error) => match self.as_in_earlier_versions().direct_keys(document, &actor) {
+                Ok(_) => Ok(self.element_keys(document, &actor)),
+                Err(_) => Err(error),
+            },
+        }
+    }
+
+    /// The value of `$actor`. The name is copied only if the index needs it.
+    fn actor_value(&self, actor: Option<&str>) -> Value {
+        actor.filter(|_| self.actor_position().is_some()).into()
+    }
+
+    /// The keys of a document if values in the objects of arrays count as missing, as in indexes of earlier versions. Also
+    /// returns whether there are such values.
+    fn direct_keys(&self, document: &Object, actor: &Value) -> Result<(IndexKeys, bool)> {
+        let mut has_elements = false;
+        let direct = |field: &IndexField| match field.reached(document, actor) {
+            Reached::One(value) => value,
+            Reached::Many(_) => {
+                has_elements = true;
+                Cow::Borrowed(&Value::Null)
+            }
+        };
+        let values: Vec<Cow<'_, Value>> = self.values.iter().map(direct).collect();
+        let array = self.array_field(&values)?;
+        let keys = IndexKeys {
+            from_elements: false,
+            all_missing: values.iter().all(|value| value.is_null()),
+            from_array: array.is_some(),
+            keys: match array {
+                None => vec![self.key(&values)?],
+                Some(at) => self.array_keys(values.iter().map(|value| &**value).collect(), at)?,
+            },
+        };
+        Ok((keys, has_elements))
+    }
+
+    /// Decodes the values of an entry; missing ones are null. Returns `None` if the bytes are not a
+    /// key of this index or contain an array.
+    pub fn decode(&self, key: &[u8]) -> Option<Vec<Value>> {
+        let mut rest = key;
+        let values: Option<Vec<Value>> =
+            self.values.iter().map(|field| order::decode(&mut rest, field.descending)).collect();
+        values.filter(|_| rest.is_empty())
+    }
+
+    /// The length of the first `fields` values in an entry. Entries with equal prefixes belong to
+    /// one run.
+    pub fn prefix_bytes(&self, key: &[u8], fields: usize) -> Option<usize> {
+        let mut at = 0;
+        for field in self.values.get(..fields)? {
+            at += order::encoded_bytes(key.get(at..)?, field.descending)?;
+        }
+        Some(at)
+    }
+
+    /// The position of the field that is an array, if any. Refuses two arrays.
+    fn array_field(&self, values: &[Cow<'_, Value>]) -> Result<Option<usize>> {
+        let mut arrays = values.iter().enumerate().filter(|(_, value)| value.as_array().is_some());
+        match (arrays.next(), arrays.next()) {
+            (Some((first, _)), Some((second, _))) => {
+                let first = &self.values[first].target;
+                let second = &self.values[second].target;
+                Err(Error::invalid(format!(
+                    "the fields {first} and {second} of one index are both arrays; an index takes \
+                     one array per document"
+                )))
+            }
+            (first, _) => Ok(first.map(|(at, _)| at)),
+        }
+    }
+
+    fn key(&self, values: &[impl Borrow<Value>]) -> Result<Vec<u8>> {
+        let mut key = Vec::with_capacity(values.len() * 12);
+        for (field, value) in self.values.iter().zip(values) {
+            encode_field(field, value.borrow(), &mut key)?;
+        }
+        Ok(key)
+    }
+
+    /// One key for each element of the array at field `at`, and one for the whole array.
+    fn array_keys(&self, mut values: Vec<&Value>, at: usize) -> Result<Vec<Vec<u8>>> {
+        let whole = values[at];
+        let elements = whole.as_array().unwrap_or(&[]);
+        if elements.len() > INDEX_ELEMENTS_MAX {
+            let limit =
+                format!("the number of elements of the indexed array {}", self.values[at].target);
+            return Err(Error::too_large(&limit, elements.len() as u64, INDEX_ELEMENTS_MAX as u64));
+        }
+        let mut keys = BTreeSet::new();
+        let mut bytes = 0;
+        for value in elements.iter().chain([whole]) {
+            values[at] = value;
+            let key = self.key(&values)?;
+            bytes += key.len();
+            if bytes > INDEX_KEYS_BYTES_MAX {
+                let limit = format!(
+                    "the size in bytes of all index keys that the array {} gives",
+                    self.values[at].target
+                );
+                return Err(Error::too_large(&limit, bytes as u64, INDEX_KEYS_BYTES_MAX as u64));
+            }
+            keys.insert(key);
+        }
+        Ok(keys.into_iter().collect())
+    }
+}
+
+/// Splits a leading minus, which means descending order, from the path.
+pub(super) fn direction(text: &str) -> (&str, bool) {
+    if let Some(path) = text.strip_prefix('-') { (path, true) } else { (text, false) }
+}
+
+/// Appends the encoding of `value` in an index key, ascending.
+pub(super) fn encode_value(value: &Value, out: &mut Vec<u8>) {
+    match value {
+        Value::Array(_) => {
+            let mut whole = Vec::new();
+            order::encode(value, false, &mut whole);
+            out.push(tag::ARRAY_DIGEST);
+            out.extend_from_slice(&Sha256::digest(&whole));
+        }
+        value => order::encode(value, false, out),
+    }
+}
+
+fn encode_field(field: &IndexField, value: &Value, out: &mut Vec<u8>) -> Result<()> {
+    let start = out.len();
+    encode_value(value, out);
+    let bytes = out.len() - start;
+    if bytes > INDEX_VALUE_BYTES_MAX {
+        let limit = format!("the encoded value of the indexed field {} in bytes", field.target);
+        return Err(Error::too_large(&limit, bytes as u64, INDEX_VALUE_BYTES_MAX as u64));
+    }
+    if field.descending {
+        order::complement(&mut out[start..]);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+#[cfg(not(explored))]
+mod tests {
+    use super::*;
+    use crate::doc;
+    use crate::error::Code;
+
+    fn keys(fields: &[&str], document: crate::Document) -> Result<IndexKeys> {
+        IndexFields::parse(fields).unwrap().keys(&document.to_object())
+    }
+
+    #[test]
+    fn the_fields_that_an_index_reads_give_the_keys_of_the_whole_document() {
+        let documents = [
+            doc! { "": 1, "a": { "b": { "c": 2 }, "b.c": 3 }, "ab": 4, "z": [{ "a": 5 }] },
+            doc! { "$a": 1, "a.b": { "c": [2, 3] }, "a\\.b": 4, "b": "5.0" },
+            doc! { "a": [{ "b": 1 }, { "b": { "c": 2 } }], "a.b.c": 3 },
+            doc! { "a": null, "a.b": 1, "a.b.c": 2 },
+        ];
+        for path in ["$empty", "a", "a.b", "a.b.c", r"a\.b", r"a\.b.c", r"\$a", "$number(b)", "z.a"]
+        {
+            let fields = IndexFields::parse(&[path]).unwrap();
+            for document in &documents {
+                let read = document.fields_named(|name| fields.reads(name)).unwrap();
+                assert!(!read.contains("ab"));
+                let whole = fields.keys(&document.to_object()).unwrap();
+                assert_eq!(fields.keys(&read).unwrap(), whole, "{path} in {document:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn an_array_is_indexed_by_each_element_once_and_as_a_whole() {
+        let found = keys(&["tags", "n"], doc! { "tags": ["b", "a", "b"], "n": 1 }).unwrap();
+        assert_eq!((found.keys.len(), found.from_array), (3, true));
+        assert!(found.keys.is_sorted());
+        let empty = keys(&["tags", "n"], doc! { "tags": [], "n": 1 }).unwrap();
+        assert_eq!((empty.keys.len(), empty.from_array, empty.all_missing), (1, true, false));
+        let nested = keys(&["tags"], doc! { "tags": [[1]] }).unwrap();
+        let flat = keys(&["tags"], doc! { "tags": [1] }).unwrap();
+        assert!(nested.keys.iter().any(|key| flat.keys.contains(key)), "[1] is found in both");
+    }
+
+    #[test]
+    fn missing_and_null_have_one_key_and_an_entry_is_missing_only_if_all_fields_are() {
+        let null = keys(&["a", "-b"], doc! { "a": null }).unwrap();
+        assert_eq!(null, keys(&["a", "-b"], doc! {}).unwrap());
+        assert!(null.all_missing);
+        assert!(!keys(&["a", "-b"], doc! { "b": 0 }).unwrap().all_missing);
+        assert!(!keys(&["a"], doc! { "a": [null] }).unwrap().all_missing);
+    }
+
+    #[test]
+    fn equal_numbers_have_equal_keys() {
+        let int = keys(&["a"], doc! { "a": 12 }).unwrap();
+        assert_eq!(int, keys(&["a"], doc! { "a": 12.0 }).unwrap());
+    }
+
+    #[test]
+    fn two_arrays_of_one_index_are_refused_by_name() {
+        let error = keys(&["a", "b", "c.d"], doc! { "a": [], "c": { "d": [1] } }).unwrap_err();
+        assert_eq!(error.code(), Code::InvalidArgument);
+        assert!(error.detail().contains("fields a and c.d"), "{error}");
+    }
+
+    #[test]
+    fn values_beyond_the_limits_are_refused_by_name() {
+        let long = "x".repeat(INDEX_VALUE_BYTES_MAX);
+        for document in [doc! { "a": long.clone() }, doc! { "a": ["x", long.clone()] }] {
+            let error = keys(&["b", "a"], document).unwrap_err();
+            assert_eq!(error.code(), Code::TooLarge);
+            assert!(error.detail().contains("field a "), "{error}");
+        }
+        let fits = "x".repeat(INDEX_VALUE_BYTES_MAX - 2);
+        assert!(keys(&["a"], doc! { "a": fits.clone() }).is_ok());
+        let many: Vec<i64> = (0..=INDEX_ELEMENTS_MAX as i64).collect();
+        let error = keys(&["a"], doc! { "a": many.clone() }).unwrap_err();
+        assert!(error.detail().contains("array a is limited to 1000, found 1001"), "{error}");
+        assert!(keys(&["a"], doc! { "a": &many[1..] }).is_ok(), "however long as a whole");
+        let wide = doc! { "a": &many[1..], "b": fits.clone(), "c": fits };
+        let error = keys(&["a", "b", "c"], wide).unwrap_err();
+        assert_eq!(error.code(), Code::TooLarge);
+    }
+
+    #[test]
+    fn faulty_fields_are_refused_by_name() {
+        let none: [&str; 0] = [];
+        assert!(IndexFields::parse(&none).is_err());
+        assert!(IndexFields::parse(&vec!["a"; 17]).is_err());
+        for (fields, named) in [
+            (["a", "$seq"], "$seq is the record's own value"),
+            (["a", "-a"], "field a is given twice"),
+            (["a", "-"], "\"\""),
+        ] {
+            let error = IndexFields::parse(&fields).unwrap_err();
+            assert!(error.detail().contains(named), "{error}");
+        }
+        let fields = IndexFields::parse(&["a.b", "-c"]).unwrap();
+        assert_eq!(fields.to_strings(), ["a.b", "-c"]);
+    }
+
+    #[test]
+    fn an_entry_decodes_to_its_values_and_its_prefixes() {
+        let fields = IndexFields::parse(&["-a", "b", "c"]).unwrap();
+        let document = doc! { "a": "x", "b": 1.5 }.to_object();
+        let key = fields.keys(&document).unwrap().keys.remove(0);
+        let values = [Value::from("x"), Value::Float(1.5), Value::Null];
+        assert_eq!(fields.decode(&key).unwrap(), values);
+        assert_eq!(fields.prefix_bytes(&key, 0), Some(0));
+        assert_eq!(fields.prefix_bytes(&key, 1), Some(3));
+        assert_eq!(fields.prefix_bytes(&key, 3), Some(key.len()));
+        assert_eq!(fields.prefix_bytes(&key, 4), None);
+        assert_eq!(fields.decode(&key[1..]), None);
+    }
+}

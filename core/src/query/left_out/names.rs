@@ -1,0 +1,44 @@
+//! Finds the field that was meant, if a query names one that no record has. Only nearly the same name counts, because a
+//! correct program can wait for a field that no record has yet.
+
+use std::collections::BTreeSet;
+
+use crate::document::Value;
+use crate::query::filter::Node;
+use crate::query::{FieldPath, Target};
+use crate::schema::similar::is_near;
+
+/// The fields of the conditions that fail without their field.
+pub(super) fn needed(node: &Node) -> BTreeSet<&FieldPath> {
+    match node {
+        Node::And(nodes) | Node::Or(nodes) => nodes.iter().flat_map(needed).collect(),
+        Node::Is(Target::Field(path), test) if !test.accepts(&Value::Null) => [path].into(),
+        Node::Words(Some(path), _) => [path].into(),
+        _ => BTreeSet::new(),
+    }
+}
+
+/// The first path in `value` that is nearly `path`.
+pub(crate) fn meant(path: &str, value: &Value) -> Option<String> {
+    let items = value.as_array().unwrap_or(std::slice::from_ref(value));
+    let mut fields = items.iter().filter_map(Value::as_object).flat_map(|object| object.iter());
+    fields.find_map(|(name, inner)| match path.split_once('.') {
+        _ if is_near(path, name) => Some(name.to_owned()),
+        Some((own, rest)) if is_near(own, name) => Some(format!("{name}.{}", meant(rest, inner)?)),
+        _ => None,
+    })
+}
+
+/// The name that queries use for the record's property `name`, such as `$time` for `timestamp`.
+pub(crate) fn of_record(name: &str) -> Option<String> {
+    let target = match name {
+        "key" | "_id" => Target::Key,
+        "seq" => Target::Seq,
+        "timestamp" => Target::Time,
+        "revision" => Target::Revision,
+        "actor" => Target::Actor,
+        "transaction" => Target::Transaction,
+        _ => return None,
+    };
+    Some(target.as_str().to_owned())
+}

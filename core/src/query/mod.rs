@@ -1,0 +1,64 @@
+//! Queries as pure functions: the meaning of filters, the order of values, the index keys of a
+//! document, and the selection of the cheapest plan.
+//!
+//! ```text
+//!   JSON object ── Filter::parse ──▶ Filter ─┐
+//!   ["-size"] ──── Sort::parse ────▶ Sort  ──┼─ plan ──▶ Plan { access, residual, sorted, … }
+//!   indexes, Statistics ─────────────────────┘             │
+//!                                                          ▼ the caller reads records and calls:
+//!   document ── IndexFields::keys ──▶ index entries     Filter::check   whether a record matches
+//!                 (order::encode)                       Sort::key       its position in the order
+//!                                                       Projection      the fields to return
+//!                                                       Cursor          the start of the next page
+//!                                                       Groups          the values of each group
+//! ```
+//!
+//! This module reads no files, clocks or tables. Statistics are provided through a trait, and the
+//! plan is a value that the caller executes. So everything can be tested by comparing values,
+//! especially these invariants:
+//!
+//! - **A plan returns exactly the matching records.** Executing it gives the same records as
+//!   evaluating the filter for each one, whatever the statistics are. Conditions that an access
+//!   does not guarantee remain in `residual`, also in case of doubt.
+//! - **One order.** [`order::compare`] orders all values, and the bytes of [`order::encode`] have
+//!   the same order. So indexes, sorts and ranges always agree.
+//! - **Null means missing.** Operators, sorts and indexes do not distinguish a null field from a
+//!   missing one. The only exception is equality of whole objects and arrays.
+//! - **Limits.** Nesting, conditions, lists, ranges and positions have limits in `limits.rs`.
+//!
+//! An index entry consists of the encoded field values and its rank, which is the sequence number.
+//! Tables order ranks descending, so among equal values a forward scan returns the newest record
+//! first. `docs/guides/queries.md` describes filters, `docs/internals/format/index.md` the bytes of index keys.
+
+pub mod aggregate;
+pub mod column;
+pub mod cursor;
+pub mod fields;
+pub mod filter;
+pub mod index_key;
+mod interval;
+pub(crate) mod left_out;
+pub(crate) mod network;
+pub mod plan;
+mod set;
+pub mod sort;
+pub mod source;
+mod time;
+mod warning;
+pub mod words;
+
+use crate::document::fields::decimal;
+pub use crate::document::fields::{order, path, reached, reading};
+pub use aggregate::{Adder, Aggregate, Aggregation, Groups, Period};
+pub use cursor::{Cursor, query_hash};
+pub use fields::Projection;
+pub use filter::Filter;
+pub use index_key::{IndexFields, IndexKeys};
+pub use path::{FieldPath, Target};
+pub use plan::{Access, IndexStat, Plan, RunBy, Runs, Statistics, plan, plan_count, plan_values};
+pub use reached::Reached;
+pub use reading::Reading;
+pub use sort::{Sort, SortKey};
+pub use source::{Encoded, IndexEntry, Provenance, Source, TransactionId};
+pub use time::EventTime;
+pub use warning::{LeftOut, Tally, Warning};

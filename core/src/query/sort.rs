@@ -1,0 +1,229 @@
+//! The order of query results: fields, each ascending or descending, and finally the sequence
+//! number. The sort key of a record is a byte string with the same order.
+
+mod columns;
+
+use std::sync::Arc;
+
+use super::index_key::{IndexField, direction};
+use super::source::{Source, time_value};
+use super::{EventTime, FieldPath, IndexFields, Target, order};
+use crate::document::Value;
+use crate::error::{Error, Result, check_limit};
+use crate::limits::SORT_FIELDS_MAX;
+
+/// One field of a sort.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct SortKey {
+    /// The value to compare.
+    pub target: Target,
+    /// Whether the greatest value comes first.
+    pub descending: bool,
+}
+
+/// The order of results. Without fields, the plan determines the order.
+///
+/// Arrays are compared as a whole, and missing fields as null. Records that are equal in all fields
+/// are ordered by ascending sequence number, unless `-$seq` was given.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Sort(Vec<SortKey>, Option<Arc<EventTime>>);
+
+impl Sort {
+    /// Parses fields; `-field` means descending. Returns `invalid_argument` with the invalid field.
+    pub fn parse(fields: &[String]) -> Result<Self> {
+        check_limit("the number of fields of a sort", fields.len(), SORT_FIELDS_MAX)?;
+        let mut keys: Vec<SortKey> = Vec::with_capacity(fields.len());
+        for text in fields {
+            let (name, descending) = direction(text);
+            refuse_sql(name)?;
+            let target =
+                Target::parse(name).map_err(|error| error.note("it was given as a sort field"))?;
+            if keys.iter().any(|key| key.target == target) {
+                return Err(Error::invalid(format!("the sort field {name} is given twice")));
+            }
+            keys.push(SortKey { target, descending });
+        }
+        // Sequence numbers are unique, so fields after `$seq` have no effect.
+        if let Some(seq) = keys.iter().position(|key| key.target == Target::Seq) {
+            keys.truncate(seq + 1);
+        }
+        Ok(Sort(keys, None))
+    }
+
+    /// The order in which an index is read.
+    pub(super) fn of_index(fields: &IndexFields) -> Self {
+        let key = |field: &IndexField| SortKey {
+            target: field.target.clone(),
+            descending: field.descending,
+        };
+        let newest_first = SortKey { target: Target::Seq, descending: true };
+        Sort(fields.fields().iter().map(key).chain([newest_first]).collect(), None)
+    }
+
+    /// The order that these fields have in a collection with this event time.
+    pub(crate) fn with_event_time(mut self, time: &Arc<EventTime>) -> Self {
+        for key in self.0.iter_mut().filter(|key| time.orders(&key.target)) {
+            key.target = Target::Field(time.field().clone());
+            self.1 = Some(time.clone());
+        }
+        self
+    }
+
+    /// Whether a field is read as the event time. No index and no column has this order.
+    pub(crate) fn reads_times(&self) -> bool {
+        self.1.is_some()
+    }
+
+    /// The event time, if `key` is read as it.
+    pub(super) fn time_of(&self, key: &SortKey) -> Option<&Arc<EventTime>> {
+        self.1.as_ref().filter(|time| key.target.field() == Some(time.field()))
+    }
+
+    /// Whether no order is requested.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The effective fields, in order.
+    pub fn fields(&self) -> &[SortKey] {
+        &self.0
+    }
+
+    /// The fields as users write them.
+    pub fn to_strings(&self) -> Vec<String> {
+        let sign = |key: &SortKey| if key.descending { "-" } else { "" };
+        self.0.iter().map(|key| format!("{}{}", sign(key), key.target.as_str())).collect()
+    }
+
+    /// The document fields that are compared.
+    pub fn paths(&self) -> impl Iterator<Item = &FieldPath> {
+        self.0.iter().filter_map(|key| key.target.field())
+    }
+
+    /// The sort key of a record. Its bytes have the requested order. Fails only if reading from the source fails.
+    pub fn key_of(&self, source: &impl Source) -> Result<Vec<u8>> {
+        let mut out = Vec::with_capacity(self.0.len() * 12 + 8);
+        for key in &self.0 {
+            match &key.target {
+                Target::Key => order::encode_text(source.key()?, key.descending, &mut out),
+                Target::Seq => put_seq(source.seq(), key.descending, &mut out),
+                Target::Time => {
+                    order::encode(&time_value(source.time_us()?), key.descending, &mut out);
+                }
+                Target::Actor => order::encode(&source.actor()?, key.descending, &mut out),
+                Target::Revision => order::encode(&source.revision()?, key.descending, &mut out),
+                Target::Transaction => {
+                    order::encode(&source.transaction()?, key.descending, &mut out);
+                }
+                Target::Field(path) => {
+                    let value = source.field(path)?.into_value();
+                    let mut put = |value: &Value| order::encode(value, key.descending, &mut out);
+                    match self.time_of(key).map(|time| time.nanos(&value)) {
+                        None => put(&value),
+                        Some(None) => put(&Value::Null),
+                        Some(Some(nanos)) => {
+                            put(&Value::Int(nanos.div_euclid(1000) as i64));
+                            put(&Value::Int(nanos.rem_euclid(1000) as i64));
+                        }
+                    }
+                }
+            }
+        }
+        if self.0.last().is_none_or(|key| key.target != Target::Seq) {
+            put_seq(source.seq(), false, &mut out);
+        }
+        Ok(out)
+    }
+}
+
+/// Refuses `size desc`, as SQL has it. As a field name it would sort nothing.
+fn refuse_sql(name: &str) -> Result<()> {
+    let Some((field, word)) = name.rsplit_once(' ') else { return Ok(()) };
+    let wanted = match word.to_ascii_lowercase().as_str() {
+        _ if field.ends_with('\\') => return Ok(()),
+        "asc" => field.trim_end().to_owned(),
+        "desc" => format!("-{}", field.trim_end()),
+        _ => return Ok(()),
+    };
+    Err(Error::invalid(format!(
+        "invalid sort field {name:?}; write {wanted:?}, or {field}\\ {word} for a field with this name"
+    )))
+}
+
+fn put_seq(seq: u64, descending: bool, out: &mut Vec<u8>) {
+    out.extend_from_slice(&if descending { !seq } else { seq }.to_be_bytes());
+}
+
+#[cfg(test)]
+#[cfg(not(explored))]
+mod tests {
+    use super::*;
+    use crate::doc;
+    use crate::query::Encoded;
+
+    fn sort(fields: &[&str]) -> Result<Sort> {
+        Sort::parse(&fields.iter().map(|field| (*field).to_owned()).collect::<Vec<_>>())
+    }
+
+    /// The sequence numbers of four records in the requested order.
+    fn sorted(fields: &[&str]) -> Vec<u64> {
+        let documents = [
+            doc! { "a": 2, "b": "x" },
+            doc! { "a": [1] },
+            doc! { "a": 2.0, "b": "y" },
+            doc! { "b": "x" },
+        ];
+        let sort = sort(fields).unwrap();
+        let mut keyed: Vec<(Vec<u8>, u64)> = (0..4)
+            .map(|at| {
+                let key = ["k2", "k1", "k4", "k3"][at];
+                let time_us = [7, 7, 8, 8][at];
+                let document = &documents[at];
+                let record = Encoded {
+                    key,
+                    seq: at as u64,
+                    time_us,
+                    provenance: Default::default(),
+                    document,
+                };
+                (sort.key_of(&record).unwrap(), at as u64)
+            })
+            .collect();
+        keyed.sort();
+        keyed.into_iter().map(|(_, seq)| seq).collect()
+    }
+
+    #[test]
+    fn records_have_the_requested_order_and_ties_are_sorted_by_sequence() {
+        assert_eq!(sorted(&["a"]), [3, 0, 2, 1]);
+        assert_eq!(sorted(&["-a"]), [1, 0, 2, 3]);
+        assert_eq!(sorted(&["a", "-$seq"]), [3, 2, 0, 1]);
+        assert_eq!(sorted(&["a", "-b"]), [3, 2, 0, 1]);
+        assert_eq!(sorted(&["b", "a"]), [1, 3, 0, 2]);
+        assert_eq!(sorted(&["$key"]), [1, 0, 3, 2]);
+        assert_eq!(sorted(&["-$time"]), [2, 3, 0, 1]);
+        assert_eq!(sorted(&["-$time", "-$key"]), [2, 3, 0, 1]);
+        assert_eq!(sorted(&["-$seq"]), [3, 2, 1, 0]);
+        assert_eq!(sorted(&[]), [0, 1, 2, 3]);
+    }
+
+    #[test]
+    fn sort_fields_after_the_sequence_number_are_ignored() {
+        assert_eq!(sort(&["a", "-$seq", "b"]).unwrap(), sort(&["a", "-$seq"]).unwrap());
+    }
+
+    #[test]
+    fn a_faulty_sort_field_is_named() {
+        for (fields, named) in [
+            (vec!["a", "-a"], "a is given twice"),
+            (vec!["$id"], "\"$id\""),
+            (vec!["-"], "\"\""),
+            (vec!["size desc"], "write \"-size\""),
+            (vec!["size ASC"], "write \"size\""),
+            (vec!["a"; 17], "limited to 16"),
+        ] {
+            let error = sort(&fields).unwrap_err();
+            assert!(error.detail().contains(named), "{error}");
+        }
+    }
+}

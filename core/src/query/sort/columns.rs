@@ -1,0 +1,78 @@
+//! Sorts with a limit on columns. The codes of the first field exclude nearly all rows, so that few sort keys are made.
+
+use super::Sort;
+use crate::error::Result;
+use crate::query::column::{FIRST, NULL, Numbers, Row, Stripe, try_first_code};
+use crate::query::{Target, order};
+
+impl Sort {
+    /// The values that a sort key needs, except for the sequence number.
+    pub fn targets(&self) -> Vec<Target> {
+        self.0.iter().map(|key| key.target.clone()).filter(|it| *it != Target::Seq).collect()
+    }
+
+    /// Whether the first field is descending.
+    pub fn begins_descending(&self) -> bool {
+        self.0.first().is_some_and(|key| key.descending)
+    }
+
+    /// Whether all sort keys of a stripe are after `last`. `range` returns the range of a column without reading it, if that is
+    /// known. Its second argument asks for one without nulls.
+    pub fn excludes(&self, last: &[u8], range: impl Fn(&Target, bool) -> Option<Numbers>) -> bool {
+        let first = self.0.first().filter(|key| self.time_of(key).is_none());
+        first.and_then(|key| range(&key.target, !key.descending)).is_some_and(|numbers| {
+            let mut best = Vec::new();
+            let is_descending = self.begins_descending();
+            let code = if is_descending { numbers.highest() } else { FIRST };
+            order::encode(&numbers.value(code), is_descending, &mut best);
+            best.truncate(numbers.ordered_bytes().unwrap_or(usize::MAX));
+            &best[..] > last
+        })
+    }
+
+    /// Removes rows that cannot be among the first `count` ones whose sort keys are after `after` and before `before`.
+    pub fn narrow(
+        &self,
+        stripe: &Stripe,
+        rows: &mut Vec<Row>,
+        count: usize,
+        (after, before): (Option<&[u8]>, Option<&[u8]>),
+    ) -> Result<()> {
+        let first = self.0.first().filter(|key| self.time_of(key).is_none());
+        let Some(first) = first.filter(|key| key.target != Target::Seq) else {
+            return Ok(());
+        };
+        let column = stripe.needed(&first.target)?;
+        // A rank is a code in the direction of the sort. The same function converts it back.
+        let end = column.highest() + 1;
+        let is_descending = first.descending;
+        let rank = move |code: u64| if is_descending { end - code } else { code };
+        let beginning = |at: u64| -> Result<Vec<u8>> {
+            let mut key = Vec::new();
+            order::encode(&column.value(rank(at))?, is_descending, &mut key);
+            key.truncate(column.ordered_bytes().unwrap_or(usize::MAX));
+            Ok(key)
+        };
+        let first_rank = |is_reached: &dyn Fn(&[u8]) -> bool| {
+            try_first_code(NULL..end, |at| Ok(is_reached(&beginning(at)?)))
+        };
+        // A key is after its own beginning. So rows that begin like a bound can be on either side of it.
+        let above = |key: &[u8]| first_rank(&|own| own > key);
+        let (from, surely_from) = match after {
+            Some(key) => (first_rank(&|own| own > key || key.starts_with(own))?, above(key)?),
+            None => (NULL, NULL),
+        };
+        let until = before.map_or(Ok(end), above)?;
+        if from >= until {
+            rows.clear();
+        }
+        rows.retain(|row| (from..until).contains(&rank(column.code(*row))));
+        let ranks = column.codes(rows).map(rank);
+        let mut ranks: Vec<u64> = ranks.filter(|at| *at >= surely_from).collect();
+        if let Some(last) = count.checked_sub(1).filter(|_| count < ranks.len()) {
+            let until = above(&beginning(*ranks.select_nth_unstable(last).1)?)?;
+            rows.retain(|row| rank(column.code(*row)) < until);
+        }
+        Ok(())
+    }
+}

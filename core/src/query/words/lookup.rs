@@ -1,0 +1,91 @@
+//! The keys of a folded text in a word index, and the keys that a search looks up.
+
+use super::fold::is_unspaced;
+use crate::limits::WORD_KEY_BYTES_MAX;
+
+/// A set of records, described by their keys in a word index.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Lookup {
+    /// The records with this key.
+    Key(Vec<u8>),
+    /// The records with a key that begins with these bytes.
+    Prefix(Vec<u8>),
+    /// The records that are in all of these sets. There is at least one.
+    All(Vec<Lookup>),
+    /// The records that are in any of these sets.
+    Any(Vec<Lookup>),
+}
+
+/// The key of one word of a folded text.
+pub(super) struct WordKey {
+    pub bytes: Vec<u8>,
+    /// Whether the word is a character of a script without spaces.
+    is_unspaced: bool,
+    /// Whether the key also contains the next word.
+    is_pair: bool,
+}
+
+/// The key of each word of a folded text, in the order of the text.
+pub(super) fn keys_of(folded: &str) -> impl Iterator<Item = WordKey> {
+    let mut words = folded.split_ascii_whitespace().peekable();
+    std::iter::from_fn(move || {
+        let word = words.next()?;
+        let unspaced = word.starts_with(is_unspaced);
+        let next = words.peek().filter(|next| unspaced && next.starts_with(is_unspaced));
+        let mut bytes = word.as_bytes()[..word.len().min(WORD_KEY_BYTES_MAX)].to_vec();
+        bytes.extend_from_slice(next.map_or(&[], |next| next.as_bytes()));
+        Some(WordKey { bytes, is_unspaced: unspaced, is_pair: next.is_some() })
+    })
+}
+
+impl Lookup {
+    /// The lookup for successive words, of which there is at least one. Also returns whether it selects only records
+    /// with these words in this order.
+    pub(super) fn of_words(folded: &str, is_prefix: bool) -> (Lookup, bool) {
+        let mut keys: Vec<WordKey> = keys_of(folded).collect();
+        let last = keys.pop().expect("a phrase has a word");
+        let is_in_pair = keys.last().is_some_and(|key| key.is_pair);
+        let is_whole = last.bytes.len() < WORD_KEY_BYTES_MAX;
+        let mut parts: Vec<Lookup> = keys.into_iter().map(|key| Lookup::Key(key.bytes)).collect();
+        match last {
+            _ if is_in_pair => {}
+            // In a text, another character may follow and be part of the key.
+            _ if is_prefix || last.is_unspaced => parts.push(Lookup::Prefix(last.bytes)),
+            _ => parts.push(Lookup::Key(last.bytes)),
+        }
+        let is_exact = parts.len() == 1 && is_whole;
+        (Lookup::all(parts), is_exact)
+    }
+
+    /// The records that are in all of `parts`, which must not be empty.
+    pub(in crate::query) fn all(parts: Vec<Lookup>) -> Lookup {
+        let flat = parts.into_iter().flat_map(|part| match part {
+            Lookup::All(inner) => inner,
+            part => vec![part],
+        });
+        Lookup::joined(flat, Lookup::All)
+    }
+
+    /// The records that are in any of `parts`.
+    pub(in crate::query) fn any(parts: Vec<Lookup>) -> Lookup {
+        Lookup::joined(parts.into_iter(), Lookup::Any)
+    }
+
+    fn joined(parts: impl Iterator<Item = Lookup>, join: fn(Vec<Lookup>) -> Lookup) -> Lookup {
+        let mut different = Vec::new();
+        for part in parts {
+            if !different.contains(&part) {
+                different.push(part);
+            }
+        }
+        <[Lookup; 1]>::try_from(different).map_or_else(join, |[only]| only)
+    }
+
+    /// The number of keys and prefixes.
+    pub fn range_count(&self) -> usize {
+        match self {
+            Lookup::Key(_) | Lookup::Prefix(_) => 1,
+            Lookup::All(parts) | Lookup::Any(parts) => parts.iter().map(Lookup::range_count).sum(),
+        }
+    }
+}

@@ -1,0 +1,242 @@
+//! What a leader knows about the leases that it has granted. This file reads no clock and sends nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::Lease;
+use crate::host::bugs::bug;
+use crate::raft::types::NodeId;
+
+/// How long a node gets no lease after it has delayed a write for a quarter of one.
+const BARRED_FOR: Duration = Duration::from_secs(5);
+
+/// The time for which the leader waits for a lease of this `length`, because the holder's clock may be slower.
+fn with_drift(length: Duration) -> Duration {
+    length + length / 10
+}
+
+/// The group of a leader whose lead was just confirmed.
+#[derive(Clone, Debug)]
+pub struct Electorate {
+    /// The number of the leader.
+    pub leader: NodeId,
+    /// Its term.
+    pub term: u64,
+    /// The newest entry that it has applied.
+    pub applied: u64,
+    /// The voters. They are not being changed.
+    pub voters: BTreeSet<NodeId>,
+    /// The entry that has named them.
+    pub members: u64,
+}
+
+/// What the leader knows about another node.
+#[derive(Debug, Default)]
+struct Grantee {
+    /// The last entry that it has stored.
+    stored: u64,
+    /// When it has last asked for a lease, and for which length.
+    asked: Option<(Duration, Duration)>,
+    /// The newest released entry at that time.
+    owed: Option<u64>,
+    /// The end of its lease.
+    until: Duration,
+    /// Since when an answer waits for it.
+    awaited_since: Option<Duration>,
+    /// It gets no lease before this time.
+    barred_until: Duration,
+}
+
+impl Grantee {
+    /// Bars the node if an answer has waited for it for longer than `patience`.
+    fn judge(&mut self, patience: Duration, now: Duration) {
+        if self.awaited_since.is_some_and(|since| now.saturating_sub(since) > patience) {
+            self.barred_until = now + BARRED_FOR;
+        }
+    }
+}
+
+/// The leases of the newest term in which this node has led.
+/// The mutex `Leases::grants` guards them.
+#[derive(Debug)]
+pub(super) struct Grants {
+    /// The length of this node's leases.
+    length: Duration,
+    /// The term of these leases. An acknowledgement from a later term resets all fields except
+    /// `length`.
+    term: u64,
+    /// The end of all leases of earlier leaders.
+    inherited_until: Duration,
+    /// The newest entry that Raft knows to be stored on another node. No later one is committed.
+    released: u64,
+    /// The progress and the lease of each other node in this term.
+    others: BTreeMap<NodeId, Grantee>,
+}
+
+impl Grants {
+    pub fn new(length: Duration) -> Self {
+        let inherited_until = Duration::ZERO;
+        let others = BTreeMap::new();
+        Grants { length, term: 0, inherited_until, released: 0, others }
+    }
+
+    /// Notes that `node` has stored the entries up to `index`, which is of `term`. Returns whether an answer waits for this node.
+    pub fn note_stored(&mut self, node: NodeId, term: u64, index: u64, now: Duration) -> bool {
+        if term > self.term {
+            let inherited_until = now + with_drift(self.length);
+            *self = Grants { term, inherited_until, ..Grants::new(self.length) };
+        }
+        let other = self.others.entry(node).or_default();
+        if term < self.term || index <= other.stored {
+            return false;
+        }
+        other.stored = index;
+        other.judge(self.length / 4, now);
+        other.awaited_since.take().is_some()
+    }
+
+    /// Releases the entry `index` of `term` if every holder has it. Otherwise returns when their leases end.
+    pub fn release(&mut self, term: u64, index: u64, now: Duration) -> Option<Duration> {
+        // Raft ignores the answers to an earlier leader.
+        if term < self.term || index <= self.released {
+            return None;
+        }
+        if now < self.inherited_until && !bug!("inherited_lease_ignored") {
+            return Some(self.inherited_until);
+        }
+        let mut until = None;
+        for holder in self.others.values_mut().filter(|it| now < it.until && it.stored < index) {
+            holder.awaited_since.get_or_insert(now);
+            until = until.max(Some(holder.until));
+        }
+        if until.is_none() || bug!("commit_without_holder") {
+            self.released = index;
+            return None;
+        }
+        until
+    }
+
+    /// Notes that `node` asks for a lease of this `length`, and grants it if that is safe and delays no writes.
+    pub fn grant(
+        &mut self,
+        node: NodeId,
+        length: Duration,
+        group: &Electorate,
+        now: Duration,
+    ) -> Option<Lease> {
+        if group.term != self.term || group.voters.len() < 2 || !group.voters.contains(&node) {
+            return None;
+        }
+        if node != group.leader {
+            let other = self.others.entry(node).or_default();
+            other.asked = Some((now, length));
+            other.judge(self.length / 4, now);
+            let owed = other.owed.replace(self.released).unwrap_or(self.released);
+            if other.stored < owed || now < other.barred_until {
+                return None;
+            }
+        }
+        // Each voter could be the next leader, and waits as long as its own leases last.
+        let mut length = self.length;
+        for voter in group.voters.iter().filter(|voter| **voter != group.leader) {
+            let (at, asked) = self.others.get(voter)?.asked?;
+            if now.saturating_sub(at) > self.length {
+                return None;
+            }
+            length = length.min(asked);
+        }
+        if let Some(other) = self.others.get_mut(&node) {
+            other.until = other.until.max(now + with_drift(length));
+        }
+        let from = self.released.max(group.applied).max(group.members);
+        Some(Lease { term: self.term, from, length })
+    }
+}
+
+#[cfg(test)]
+#[cfg(not(explored))]
+mod tests {
+    use super::*;
+
+    const LENGTH: Duration = Duration::from_millis(400);
+
+    fn ms(ms: u64) -> Duration {
+        Duration::from_millis(ms)
+    }
+
+    fn group(voters: &[NodeId]) -> Electorate {
+        Electorate {
+            leader: 1,
+            term: 5,
+            applied: 9,
+            voters: voters.iter().copied().collect(),
+            members: 1,
+        }
+    }
+
+    /// The leader of term 5 after one second. Nodes 2 and 3 have the released entry 10.
+    fn led() -> Grants {
+        let mut grants = Grants::new(LENGTH);
+        for node in [2, 3] {
+            grants.note_stored(node, 5, 10, ms(0));
+        }
+        assert_eq!(grants.release(5, 10, ms(0)), Some(ms(440)));
+        assert_eq!(grants.release(5, 10, ms(440)), None);
+        grants
+    }
+
+    fn ask(grants: &mut Grants, node: NodeId, at: u64) -> Option<Lease> {
+        grants.grant(node, LENGTH, &group(&[1, 2, 3]), ms(at))
+    }
+
+    #[test]
+    fn leases_need_recent_questions_of_all_voters_and_last_as_long_as_the_shortest() {
+        let mut grants = led();
+        assert_eq!([1, 2, 4].map(|node| ask(&mut grants, node, 1000)), [None; 3]);
+        let short = Some(Lease { term: 5, from: 10, length: ms(80) });
+        assert_eq!(grants.grant(3, ms(80), &group(&[1, 2, 3]), ms(1000)), short);
+        assert_eq!([1, 2, 4].map(|node| ask(&mut grants, node, 1400)), [short, short, None]);
+        assert_eq!(ask(&mut grants, 2, 1401), None);
+        assert_eq!(grants.grant(1, LENGTH, &group(&[1]), ms(1401)), None);
+    }
+
+    #[test]
+    fn an_entry_waits_for_a_holder_until_it_has_the_entry_or_its_lease_is_over() {
+        let mut grants = led();
+        assert!(ask(&mut grants, 2, 1000).is_none() && ask(&mut grants, 3, 1000).is_some());
+        assert!(!grants.note_stored(2, 5, 11, ms(1001)));
+        assert_eq!(grants.release(5, 11, ms(1001)), Some(ms(1440)));
+        assert!(grants.note_stored(3, 5, 11, ms(1002)));
+        assert_eq!(grants.release(5, 11, ms(1002)), None);
+
+        // Node 3 still asks, but stores nothing any more.
+        grants.note_stored(2, 5, 12, ms(1003));
+        assert_eq!(grants.release(5, 12, ms(1003)), Some(ms(1440)));
+        assert!(ask(&mut grants, 3, 1100).is_some() && ask(&mut grants, 3, 1200).is_none());
+        assert_eq!(grants.release(5, 12, ms(1440)), Some(ms(1540)));
+        assert_eq!(grants.release(5, 12, ms(1540)), None);
+
+        grants.note_stored(3, 5, 12, ms(2000));
+        assert!(ask(&mut grants, 3, 6999).is_none() && ask(&mut grants, 2, 6999).is_some());
+        assert_eq!(ask(&mut grants, 3, 7000).map(|lease| lease.from), Some(12));
+    }
+
+    #[test]
+    fn a_node_that_stays_behind_gets_no_lease() {
+        let mut grants = led();
+        grants.note_stored(2, 5, 100, ms(1000));
+        assert_eq!(grants.release(5, 100, ms(1000)), None);
+        assert!(ask(&mut grants, 3, 1000).is_none() && ask(&mut grants, 2, 1000).is_some());
+        assert_eq!(ask(&mut grants, 3, 1100), None);
+        grants.note_stored(3, 5, 100, ms(1150));
+        assert!(ask(&mut grants, 3, 1200).is_some());
+    }
+
+    #[test]
+    fn a_leader_that_is_elected_again_waits_again() {
+        let mut grants = led();
+        grants.note_stored(2, 7, 11, ms(9000));
+        assert_eq!(grants.release(7, 11, ms(9000)), Some(ms(9440)));
+        assert_eq!([3, 2].map(|node| ask(&mut grants, node, 9500)), [None; 2]);
+    }
+}

@@ -1,0 +1,276 @@
+//! Confirms for many reads at once that this node still leads.
+//!
+//! A linearizable read must see every write that was acknowledged before it began. The leader has applied all of them,
+//! unless another node has become the leader. So before a read is answered, the leader asks the other voters whether they
+//! have voted in a later term (`confirming.rs`). They answer from memory. Reads that arrive while a question is open share
+//! the next one (`shared_round.rs`).
+//!
+//! **Why this is safe.** Let T be the term in which this node opened its write epoch, and t the beginning of a round. If a
+//! majority has not voted in a term after T when it answers, then no later leader was elected before t, because its
+//! majority would share a voter with this one. So every write that was acknowledged before t belongs to a term up to T.
+//! This node has applied those of earlier terms, because they come before the entry that opened its epoch. It has applied
+//! those of T, because it acknowledges a write only afterwards. This also holds in these cases:
+//! - **Lost lead.** If this node loses the lead and gets it back, its permit still belongs to T, and a majority has voted
+//!   in a later term. So the answer is `not_leader` until this node has opened a new epoch.
+//! - **Paused process.** Answers can be read much later. They still prove that the data was the newest at time t, which is
+//!   after the read began. A question of an earlier round proves nothing for this one, so its voter is asked again.
+//! - **Clocks** only limit how long a round waits. Reads that rely on clocks are an option (`leases/`).
+//! - **Changed members.** A change of the voters is committed before the next one begins, and the majorities of two
+//!   successive sets overlap: openraft passes through a joint set, of which it needs both majorities. The set that
+//!   openraft reports can be older than the newest one in the log by one change. The first later leader was elected by one
+//!   of these sets, or by one that this node has proposed after t.
+//! - **Restarts.** A restarted voter knows its vote, because the vote was durable before a candidate got it. If the folder
+//!   of a voter was replaced by an older copy, the voter answers after it has learnt the votes of the others (`membership/returning.rs`).
+//!
+//! **Reads on followers.** A follower asks the leader for its newest entry, and names its own newest vote in the question
+//! ([`Support`]). This is the answer that a round would get from it, and it is from after the reads began. If the two nodes are
+//! a majority, as among three voters, no round is needed.
+//!
+//! **Other nodes can be ahead.** They apply an entry as soon as they know that it is committed, which can be before the
+//! leader has applied it. A client that has read the entry there must not read older data from the leader afterwards. So
+//! the leader first applies everything that it has announced as committed ([`Rounds::catch_up`]).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::RaftNetworkFactory;
+use openraft::async_runtime::WatchReceiver;
+use openraft::network::NetAppend;
+use openraft::type_config::TypeConfigExt;
+use tokio::sync::Mutex;
+
+use super::leases::{Electorate, Lease, Leases};
+use super::shared_round::SharedRound;
+use super::voters::{Ballot, Voters};
+use crate::database::Database;
+use crate::error::{Code, Error, Result};
+use crate::raft::consensus::Node;
+use crate::raft::log::raft_log::RaftLog;
+use crate::raft::peer::Peers;
+use crate::raft::piggyback::Announced;
+use crate::raft::types::{GroupTypes, NodeId, TypeConfig, Vote};
+use crate::shard::Shard;
+use crate::shard::epoch::Permit;
+
+/// Time limit for applying entries that other nodes may have applied already.
+const APPLIED_WITHIN: Duration = Duration::from_secs(5);
+
+pub(in crate::raft) fn not_leader(detail: impl Into<String>) -> Error {
+    Error::new(Code::NotLeader, detail)
+}
+
+/// States that a node has not voted in a term after `term`. It must be made after the reads that rely on it have begun.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Support {
+    /// The number of the node.
+    pub node: NodeId,
+    /// The term of its newest vote.
+    pub term: u64,
+}
+
+/// The rounds in which the other voters confirm the lead of this node.
+pub struct Rounds<C = TypeConfig, N = Peers>
+where
+    C: GroupTypes,
+    N: RaftNetworkFactory<C>,
+{
+    node: Node<C>,
+    log: RaftLog,
+    shard: Arc<Shard>,
+    announced: Announced,
+    leases: Option<Arc<Leases<C>>>,
+    /// Time limit of a round. All later reads wait for its end.
+    within: Duration,
+    round: SharedRound<Permit>,
+    /// Locked during a round.
+    voters: Mutex<Voters<C, N>>,
+}
+
+impl<C, N> Rounds<C, N>
+where
+    C: GroupTypes,
+    N: RaftNetworkFactory<C>,
+    N::Network: NetAppend<C>,
+{
+    /// Creates the rounds of `node`, which replicates `shard` with `log`. It was started with `announced` and `leases`, and
+    /// reaches the others through `network`.
+    pub fn new(
+        node: Node<C>,
+        log: RaftLog,
+        database: &Database,
+        announced: Announced,
+        leases: Option<Arc<Leases<C>>>,
+        network: N,
+    ) -> Self {
+        // In a slow network, an answer takes up to four fifths of the shortest time until an election.
+        let within = Duration::from_millis(2 * node.config().election_timeout_max);
+        let voters = Mutex::new(Voters::new(network, within));
+        Rounds {
+            node,
+            log,
+            shard: database.shard.clone(),
+            announced,
+            leases,
+            within,
+            round: SharedRound::default(),
+            voters,
+        }
+    }
+
+    /// Confirms that this node has led since it gave `permit`, so that data read between then and this call was the
+    /// newest. Fails with `not_leader` if it has not, or if no majority answers in time.
+    pub async fn confirm(&self, permit: Permit) -> Result<()> {
+        let confirmed = self.round.result(|| async {
+            let within_ms = self.within.as_millis();
+            let answered = C::timeout(self.within, self.ask()).await;
+            answered.unwrap_or_else(|_| {
+                Err(not_leader(format!("the lead was not confirmed within {within_ms} ms")))
+            })
+        });
+        match confirmed.await? == permit {
+            true => Ok(()),
+            false => Err(not_leader("another node may have led in the meantime")),
+        }
+    }
+
+    /// Returns the newest entry that this node has applied, after it has confirmed its lead. A node that has applied this
+    /// entry has the data for all reads that began before this call, and before `support` was made.
+    pub async fn latest(&self, support: Option<Support>) -> Result<u64> {
+        self.confirmed(support).await.map(|(_, applied)| applied)
+    }
+
+    /// [`Rounds::latest`], and the permit whose epoch is confirmed.
+    async fn confirmed(&self, support: Option<Support>) -> Result<(Permit, u64)> {
+        let permit = self.shard.permit().map_err(|_| not_leader("this node does not lead"))?;
+        let applied = self.catch_up().await?;
+        match support {
+            Some(support) if self.ballot(permit)?.is_won_with(support) => {}
+            _ => self.confirm(permit).await?,
+        }
+        Ok((permit, applied))
+    }
+
+    /// Announces the newest entry as committed, unless this was done before. Otherwise, a node that needs this entry for a
+    /// read would have to wait until it gets the next ones (`piggyback.rs`).
+    pub async fn announce(&self) {
+        if self.announced.newest() < self.shard.snapshot().applied {
+            // This fails only if the node has stopped.
+            let _ = self.node.trigger().heartbeat().await;
+        }
+    }
+
+    /// Waits until this node has applied all entries that other nodes may have applied. Returns the newest applied entry.
+    /// Usually, this does not wait.
+    pub async fn catch_up(&self) -> Result<u64> {
+        let newest = self.announced.newest();
+        let applied = || self.shard.snapshot().applied;
+        if applied() >= newest {
+            return Ok(applied());
+        }
+        let mut progress = self.node.watch_apply_progress();
+        let reached =
+            progress.wait_until(move |at| at.as_ref().is_some_and(|at| at.index >= newest));
+        match C::timeout(APPLIED_WITHIN, reached).await {
+            Ok(Ok(_)) => Ok(applied()),
+            _ => Err(Error::new(
+                Code::Unavailable,
+                format!("this node has not applied log entry {newest} in time; try again"),
+            )),
+        }
+    }
+
+    /// Returns the entry that this node needs for a linearizable read that has begun, if it has a lease.
+    pub fn leased(&self) -> Option<u64> {
+        let (lease, last) = self.leases.as_ref()?.held()?;
+        let permit = self.shard.leads().then(|| self.shard.permit().ok()).flatten();
+        let led = permit.and_then(|permit| self.shard.epoch().term_of(permit));
+        // The leader knows which entries others may have applied, so it need not wait for those that are on their way.
+        Some(if led == Some(lease.term) { lease.from.max(self.announced.newest()) } else { last })
+    }
+
+    /// [`Rounds::latest`] for a node that asks for a lease of this `length`. Without `support`, this node asks itself.
+    pub async fn lease(
+        &self,
+        support: Option<Support>,
+        length: Duration,
+    ) -> Result<(u64, Option<Lease>)> {
+        let (permit, applied) = self.confirmed(support).await?;
+        let grant = || {
+            let leases = self.leases.as_ref()?;
+            let group = self.electorate(permit, applied)?;
+            leases.grant(support.map_or(group.leader, |it| it.node), length, &group)
+        };
+        Ok((applied, grant()))
+    }
+
+    /// Renews the lease of this node while it votes, until it stops. `ask` asks another node that leads for a lease of the given
+    /// length. Returns at once if the node uses no leases.
+    pub async fn keep_lease<F: Future<Output = Option<Lease>>>(&self, ask: impl Fn(Duration) -> F) {
+        let Some(leases) = &self.leases else { return };
+        let length = leases.length();
+        loop {
+            let (runs, votes) = {
+                let metrics = self.node.metrics();
+                let metrics = metrics.borrow_watched();
+                let votes = metrics.membership_config.voter_ids().any(|voter| voter == metrics.id);
+                (metrics.running_state.is_ok(), votes)
+            };
+            if !runs {
+                return;
+            }
+            let next = C::now() + length / 3;
+            // Without a lease, reads ask the leader, and report why that fails.
+            let asked = async {
+                match (votes, self.shard.leads()) {
+                    (false, _) => None,
+                    (true, true) => self.lease(None, length).await.ok()?.1,
+                    (true, false) => ask(length).await,
+                }
+            };
+            leases.renew(asked).await;
+            C::sleep_until(next).await;
+        }
+    }
+
+    /// Returns the group in the epoch of `permit`, unless this has ended or the voters are being changed.
+    fn electorate(&self, permit: Permit, applied: u64) -> Option<Electorate> {
+        let term = self.shard.epoch().term_of(permit)?;
+        let metrics = self.node.metrics();
+        let metrics = metrics.borrow_watched();
+        let [voters] = &metrics.membership_config.get_joint_config()[..] else { return None };
+        let members = metrics.membership_config.log_id().as_ref().map_or(0, |it| it.index);
+        Some(Electorate { leader: metrics.id, term, applied, voters: voters.clone(), members })
+    }
+
+    /// Runs a round. Returns the permit whose epoch is confirmed.
+    async fn ask(&self) -> Result<Permit> {
+        let permit = self.shard.permit().map_err(|_| not_leader("this node does not lead"))?;
+        let ballot = self.ballot(permit)?;
+        self.voters.lock().await.confirm(&ballot).await?;
+        Ok(permit)
+    }
+
+    /// Returns the question for the epoch of `permit`. Fails if this node knows that the epoch has ended.
+    fn ballot(&self, permit: Permit) -> Result<Ballot> {
+        let ended = || not_leader("another node may lead now");
+        let term = self.shard.epoch().term_of(permit).ok_or_else(ended)?;
+        let (own, members) = {
+            let metrics = self.node.metrics();
+            let metrics = metrics.borrow_watched();
+            if let Err(stopped) = &metrics.running_state {
+                return Err(not_leader(stopped.to_string()));
+            }
+            (metrics.id, metrics.membership_config.clone())
+        };
+        let (vote, ..) = self.log.newest();
+        if vote.is_some_and(|vote| vote.leader_id.term > term) {
+            return Err(ended());
+        }
+        let of = |voter: NodeId| Some((voter, members.get_node(&voter)?.clone()));
+        Ok(Ballot {
+            leader: Vote::new_committed(term, own),
+            sets: members.get_joint_config().clone(),
+            others: members.voter_ids().filter(|voter| *voter != own).filter_map(of).collect(),
+        })
+    }
+}

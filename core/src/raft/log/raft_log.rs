@@ -1,0 +1,249 @@
+//! The Raft log of one replica. Opens and closes the log, and creates its store.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::encoding::decode_entry;
+use super::group::Group;
+use super::shared::Shared;
+use super::state::GroupState;
+use super::store::LogStore;
+use crate::collection::CollectionId;
+use crate::disk::Vfs;
+use crate::disk::pool::FilePool;
+use crate::error::{Code, Error, Result};
+use crate::raft::data::missing::MissingEntries;
+use crate::raft::types::{LogId, Payload, Vote};
+use crate::shard::environment::Environment;
+use crate::shard::replica::agreed::agrees_to_erase;
+use crate::wal::{
+    self, Frame, FrameKind, FrameReader, LogOptions, LogWriter, Position, Recovered,
+    SEGMENT_BYTES_DEFAULT,
+};
+
+/// Maximum number of segments kept open for reading. Lagging followers read in a few places only.
+const SEGMENTS_OPEN_MAX: usize = 16;
+/// Default size of the newest entries kept in memory, in bytes.
+const CACHE_BYTES_DEFAULT: usize = 16 << 20;
+
+/// Location and sizes of a Raft log.
+#[derive(Clone, Debug)]
+pub struct RaftLogOptions {
+    /// The file system.
+    pub vfs: Arc<dyn Vfs>,
+    /// Folder of the log. It is created if it does not exist.
+    pub dir: PathBuf,
+    /// Id of the database. It is part of every segment's header.
+    pub database_id: [u8; 16],
+    /// Number of the Raft group. It is part of every frame.
+    pub group: u32,
+    /// Size of a segment, in bytes.
+    pub segment_bytes: u64,
+    /// Size of the newest entries kept in memory, in bytes.
+    pub cache_bytes: usize,
+    /// Position up to which the log is known to be synced, if this is known. Invalid data before it is corruption and
+    /// not an interrupted write.
+    pub known_end: Option<Position>,
+    /// The environment of the node, whose metrics count the syncs. `None` if nothing is counted.
+    pub env: Option<Arc<Environment>>,
+}
+
+impl RaftLogOptions {
+    /// Returns options for the first group, with the default sizes.
+    pub fn new(vfs: Arc<dyn Vfs>, dir: impl Into<PathBuf>, database_id: [u8; 16]) -> Self {
+        RaftLogOptions {
+            vfs,
+            dir: dir.into(),
+            database_id,
+            group: 0,
+            segment_bytes: SEGMENT_BYTES_DEFAULT,
+            cache_bytes: CACHE_BYTES_DEFAULT,
+            known_end: None,
+            env: None,
+        }
+    }
+}
+
+/// The log of one Raft group on this node. Clones refer to the same log.
+#[derive(Clone, Debug)]
+pub struct RaftLog {
+    shared: Arc<Shared>,
+    /// Whether an entry found by the opening orders that documents are erased.
+    orders_erasure: bool,
+}
+
+impl RaftLog {
+    /// Opens the log, or creates it if it does not exist. Also returns what recovery found. The caller must hold the
+    /// lock of the database. Fails with `corrupt` if the log has a frame of another group.
+    pub fn open(options: &RaftLogOptions) -> Result<(RaftLog, Recovered)> {
+        let pool = Arc::new(FilePool::new(options.vfs.clone(), SEGMENTS_OPEN_MAX));
+        let frames = FrameReader::new(pool, &options.dir, options.database_id);
+        let (state, recovered, orders_erasure) = replay(options, &frames)?;
+        let log_options = LogOptions {
+            segment_bytes: options.segment_bytes,
+            ..LogOptions::new(options.database_id)
+        };
+        let found = (recovered.end.generation > 0).then_some(&recovered);
+        let writer = LogWriter::open(options.vfs.clone(), &options.dir, log_options, found)?;
+        let group = Group::new(options.group, state);
+        let shared = Shared::new(writer, frames, group, options.env.clone());
+        Ok((RaftLog { shared: Arc::new(shared), orders_erasure }, recovered))
+    }
+
+    /// Returns the number of the group.
+    pub fn group(&self) -> u32 {
+        self.shared.group.number
+    }
+
+    /// Returns the store. Fails with `locked` while another store exists, because a log has only one writer.
+    pub fn store(&self) -> Result<LogStore> {
+        let group = &self.shared.group;
+        group.check()?;
+        if group.taken.swap(true, Ordering::AcqRel) {
+            let detail = format!("the log of group {} is in use", group.number);
+            return Err(Error::new(Code::Locked, detail));
+        }
+        Ok(LogStore::new(self.shared.clone()))
+    }
+
+    /// Returns the reason why this node does not lack `missing`. Returns `None` if it lacks these entries, so that the
+    /// node has to copy all data.
+    pub fn refusal(&self, missing: &MissingEntries) -> Option<String> {
+        missing.refusal(&self.shared.group.state.lock())
+    }
+
+    /// Returns the newest vote, the last entry, and the newest entry known to be committed.
+    pub(crate) fn newest(&self) -> (Option<Vote>, Option<LogId>, Option<LogId>) {
+        let state = self.shared.group.state.lock();
+        (state.hard.vote, state.last(), state.hard.committed)
+    }
+
+    /// Returns the last entry, and the index of the last one that has changed the members since the log was opened, or 0.
+    pub(in crate::raft) fn ends(&self) -> (Option<LogId>, u64) {
+        let state = self.shared.group.state.lock();
+        (state.last(), state.last_members)
+    }
+
+    /// Notes that the entries up to `index` are to be deleted.
+    pub(in crate::raft) fn note_unneeded(&self, index: u64) {
+        let mut state = self.shared.group.state.lock();
+        state.unneeded = state.unneeded.max(index);
+    }
+
+    /// Returns generation and size in bytes of every segment, oldest first.
+    pub fn segments(&self) -> Vec<(u64, u64)> {
+        let writer = self.shared.writer.lock();
+        writer.open_log().map(LogWriter::segments).unwrap_or_default()
+    }
+
+    /// Returns the first entry to keep, if the log may have at most `bytes_max` bytes in addition to the
+    /// newest segment.
+    pub fn first_to_keep(&self, bytes_max: u64) -> u64 {
+        let mut segments = self.segments();
+        segments.pop();
+        let mut kept_bytes = 0;
+        let newer = segments.iter().rev().take_while(|(_, bytes)| {
+            kept_bytes += bytes;
+            kept_bytes <= bytes_max
+        });
+        let Some(dropped) = segments.len().checked_sub(newer.count() + 1) else { return 0 };
+        self.shared.group.state.lock().index.first_behind(segments[dropped].0)
+    }
+
+    /// Whether the log contained an entry that orders the erasure of documents when it was opened. Then it may also
+    /// contain these documents.
+    pub fn orders_erasure(&self) -> bool {
+        self.orders_erasure
+    }
+
+    /// Begins a new segment in a new file, so that earlier segments are deleted instead of reused when they are not
+    /// needed any more. Returns its generation, and the last entry in earlier segments.
+    pub fn begin_new_file(&self) -> Result<(u64, u64)> {
+        let generation = self.shared.begin_new_file()?;
+        let last = self.shared.group.state.lock().last();
+        Ok((generation, last.map_or(0, |last| last.index)))
+    }
+
+    /// Whether no file contains entries of segments before `generation`. Deletes segments that are not needed.
+    pub fn is_gone_before(&self, generation: u64) -> Result<bool> {
+        let is_gone = || self.segments().first().is_none_or(|(oldest, _)| *oldest >= generation);
+        if !is_gone() {
+            self.shared.recycle()?;
+        }
+        Ok(is_gone())
+    }
+
+    /// Syncs the log, which reports data that the disk has lost since the last sync.
+    pub fn sync(&self) -> Result<()> {
+        let handle = self.shared.writer.lock().log()?.sync_handle();
+        handle.sync().map(drop)
+    }
+
+    /// Returns the position up to which the log is durable. It can be used as `known_end` later.
+    pub fn synced_end(&self) -> Option<Position> {
+        self.shared.writer.lock().open_log().map(LogWriter::synced_end)
+    }
+
+    /// Closes the log and returns its end. Fails while a store exists.
+    pub fn close(self) -> Result<Position> {
+        let group = &self.shared.group;
+        if group.taken.load(Ordering::Acquire) {
+            let detail = format!("the log of group {} is still in use", group.number);
+            return Err(Error::new(Code::Locked, detail));
+        }
+        // Readers may still exist. Make them fail, so that they never read files of a log opened later.
+        group.fail(&Error::new(Code::Closed, "the Raft log was closed"));
+        let mut writer = self.shared.writer.lock();
+        writer.write()?;
+        writer.take_log()?.close()
+    }
+}
+
+/// Rebuilds the state of the group from the frames in the log. Also returns whether an entry orders an erasure.
+fn replay(options: &RaftLogOptions, frames: &FrameReader) -> Result<(GroupState, Recovered, bool)> {
+    let mut orders_erasure = false;
+    let mut state = GroupState::new(options.cache_bytes);
+    let mut oldest_needed = 1;
+    let mut take = |frame: Frame| {
+        let replayed = match (frame.shard, options.group) {
+            (found, own) if found == own => state.replay(&frame),
+            (found, own) => Err((
+                Code::Corrupt,
+                format!("a frame of group {found} is in the log of group {own}"),
+            )),
+        };
+        let oldest = replayed.map_err(|(code, what)| {
+            let start = frame.start();
+            let path = frames.segment_path(frame.start().generation);
+            match code {
+                Code::Corrupt => Error::corrupt(&path, start.offset, what),
+                _ => Error::new(
+                    code,
+                    format!("{what} ({} at byte {})", path.display(), start.offset),
+                ),
+            }
+        })?;
+        oldest_needed = oldest_needed.max(oldest.unwrap_or(0));
+        if frame.kind == FrameKind::Entry
+            && let Ok(entry) = decode_entry(&frame)
+            && let Payload::Normal(command) = &entry.payload
+        {
+            // The replica reports an invalid entry when it applies it.
+            let system = CollectionId(options.database_id);
+            orders_erasure |= agrees_to_erase(command.entry(), system).unwrap_or(false);
+        }
+        Ok(())
+    };
+    let vfs = &options.vfs;
+    let dir = &options.dir;
+    let recovered = wal::replay(vfs, dir, options.database_id, options.known_end, 0, &mut take)?;
+    let lost = |what: String| Error::corrupt(&options.dir, 0, what);
+    if recovered.oldest_generation > oldest_needed {
+        return Err(lost(format!("segment {oldest_needed} of the log is missing")));
+    }
+    if let Some(what) = state.missing() {
+        return Err(lost(format!("group {}: {what}", options.group)));
+    }
+    Ok((state, recovered, orders_erasure))
+}

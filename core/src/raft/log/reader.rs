@@ -1,0 +1,214 @@
+//! Reading the log of a group, for openraft. The newest entries come from memory, older ones from disk. The size of a
+//! read is limited: a limited read returns the first part of the requested entries, and a stream holds one such part at
+//! a time. Only `try_get_log_entries` returns all entries at once, as its contract requires. openraft requests at most
+//! 64 entries from it.
+
+use std::collections::VecDeque;
+use std::fmt::Debug;
+use std::io;
+use std::ops::{Bound, RangeBounds};
+use std::sync::Arc;
+
+use futures_util::stream::{self, Stream};
+use openraft::errors::LeaderChanged;
+use openraft::storage::{LeaderBoundedStreamError, LeaderBoundedStreamResult, RaftLogReader};
+use openraft::{OptionalSend, RaftTypeConfig};
+
+use super::shared::Shared;
+use super::store::io_error;
+use crate::error::{Code, Error, Result};
+use crate::limits::RAFT_READ_BYTES_MAX;
+use crate::raft::types::{Entry, GroupTypes, LeaderId, LogId, Vote};
+
+/// Reads the log of one group. Several readers may read while the log is written.
+#[derive(Clone, Debug)]
+pub struct LogReader {
+    shared: Arc<Shared>,
+}
+
+impl LogReader {
+    pub(in crate::raft) fn new(shared: Arc<Shared>) -> Self {
+        LogReader { shared }
+    }
+
+    /// Returns the newest vote.
+    fn vote(&self) -> Option<Vote> {
+        self.shared.group.state.lock().hard.vote
+    }
+
+    /// Returns the last entry that was deleted from the beginning of the log, or is to be deleted.
+    pub(in crate::raft) fn last_unneeded(&self) -> Option<LogId> {
+        self.shared.group.state.lock().last_unneeded()
+    }
+
+    /// Calls `each` for all existing entries from `first` on.
+    pub(in crate::raft) fn each_from(
+        &self,
+        first: u64,
+        mut each: impl FnMut(Entry) -> Result<()>,
+    ) -> Result<()> {
+        let mut walk = Walk::new(self, first..);
+        while let Some(entry) = walk.next()? {
+            each(entry)?;
+        }
+        Ok(())
+    }
+
+    /// Returns all existing entries in a range.
+    fn all(&self, range: impl RangeBounds<u64>) -> Result<Vec<Entry>> {
+        self.shared.read(bounds(range), usize::MAX, |_| Ok(()))
+    }
+
+    /// Returns the first part of the entries from `start` on. Fails if `start` was purged, because the caller assumes
+    /// that the first returned entry is the requested one.
+    fn part(&self, start: u64, end: u64) -> Result<Vec<Entry>> {
+        self.shared.read((start, end), RAFT_READ_BYTES_MAX, |state| match state.hard.purged {
+            Some(purged) if start < end && start <= purged.index => {
+                let detail = format!("entry {start} was purged (last purged: {purged})");
+                Err(Error::new(Code::NotFound, detail))
+            }
+            _ => Ok(()),
+        })
+    }
+
+    /// Limits a range to the existing entries.
+    fn clamp(&self, range: impl RangeBounds<u64>) -> (u64, u64) {
+        let (start, end) = bounds(range);
+        let state = self.shared.group.state.lock();
+        match state.index.is_empty() {
+            true => (0, 0),
+            false => (start.max(state.index.first_index()), end.min(state.index.end_index())),
+        }
+    }
+}
+
+/// Returns the first index of a range, and the index after its last.
+fn bounds(range: impl RangeBounds<u64>) -> (u64, u64) {
+    let start = match range.start_bound() {
+        Bound::Included(start) => *start,
+        Bound::Excluded(before) => before.saturating_add(1),
+        Bound::Unbounded => 0,
+    };
+    let end = match range.end_bound() {
+        Bound::Included(last) => last.saturating_add(1),
+        Bound::Excluded(end) => *end,
+        Bound::Unbounded => u64::MAX,
+    };
+    (start, end)
+}
+
+/// Iterates over entries. Reads the next part when the previous one is used up.
+struct Walk {
+    reader: LogReader,
+    part: VecDeque<Entry>,
+    next: u64,
+    end: u64,
+}
+
+impl Walk {
+    fn new(reader: &LogReader, range: impl RangeBounds<u64>) -> Self {
+        let (next, end) = reader.clamp(range);
+        Walk { reader: reader.clone(), part: VecDeque::new(), next, end }
+    }
+
+    /// Returns the next entry, or `None` at the end. Fails if the entry was removed meanwhile, and never skips one.
+    fn next(&mut self) -> Result<Option<Entry>> {
+        if self.part.is_empty() && self.next < self.end {
+            self.part = self.reader.part(self.next, self.end)?.into();
+        }
+        match self.part.pop_front() {
+            Some(entry) if entry.log_id.index == self.next => {
+                self.next += 1;
+                Ok(Some(entry))
+            }
+            None if self.next >= self.end => Ok(None),
+            _ => {
+                let detail = format!("entry {} was removed while the log was read", self.next);
+                Err(Error::new(Code::NotFound, detail))
+            }
+        }
+    }
+
+    /// Ends the iteration.
+    fn stop(&mut self) {
+        self.part.clear();
+        self.next = self.end;
+    }
+}
+
+/// Creates the error of a stream whose leader has changed.
+fn changed<C>(leader: LeaderId, vote: Option<Vote>) -> LeaderBoundedStreamError<C>
+where
+    C: RaftTypeConfig<LeaderId = LeaderId, Vote = Vote>,
+{
+    LeaderBoundedStreamError::LeaderChanged(LeaderChanged::new(leader, vote))
+}
+
+impl<C: GroupTypes> RaftLogReader<C> for LogReader {
+    async fn leader_bounded_stream<RB>(
+        &mut self,
+        leader: LeaderId,
+        range: RB,
+    ) -> impl Stream<Item = LeaderBoundedStreamResult<C>> + OptionalSend
+    where
+        RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
+    {
+        let walk = Walk::new(self, range);
+        stream::unfold((walk, false), move |(mut walk, ended)| async move {
+            if ended {
+                return None;
+            }
+            // Check the vote before and after reading. If it has not changed, the entries belong to this leader.
+            let before = walk.reader.vote();
+            let item = walk.next();
+            let vote = walk.reader.vote();
+            let leads = |vote: Option<Vote>| {
+                vote.is_some_and(|vote| vote.committed && vote.leader_id == leader)
+            };
+            if !leads(before) || !leads(vote) {
+                return Some((Err(changed(leader, vote)), (walk, true)));
+            }
+            match item {
+                Ok(entry) => entry.map(|entry| (Ok(entry), (walk, false))),
+                Err(error) => {
+                    walk.stop();
+                    Some((Err(LeaderBoundedStreamError::IoError(io_error(error))), (walk, true)))
+                }
+            }
+        })
+    }
+
+    async fn entries_stream<RB>(
+        &mut self,
+        range: RB,
+    ) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
+    where
+        RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
+    {
+        stream::unfold(Walk::new(self, range), |mut walk| async move {
+            match walk.next() {
+                Ok(entry) => entry.map(|entry| (Ok(entry), walk)),
+                Err(error) => {
+                    walk.stop();
+                    Some((Err(io_error(error)), walk))
+                }
+            }
+        })
+    }
+
+    async fn try_get_log_entries<RB>(&mut self, range: RB) -> io::Result<Vec<Entry>>
+    where
+        RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
+    {
+        self.all(range).map_err(io_error)
+    }
+
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        self.shared.group.check().map_err(io_error)?;
+        Ok(self.vote())
+    }
+
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
+        self.part(start, end).map_err(io_error)
+    }
+}

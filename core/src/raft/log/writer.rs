@@ -1,0 +1,168 @@
+//! The writer of a Raft log. Frames are collected in the log's buffer, and one write takes all of them. Their positions are
+//! known only after the write, and are then added to the state of the group.
+
+use std::sync::Arc;
+
+use super::encoding::{HardState, encode_payload};
+use super::group::Group;
+use crate::error::{Code, Error, Result};
+use crate::limits::RAFT_WRITE_BYTES_MAX;
+use crate::raft::types::{Entry, LogId};
+use crate::wal::{FrameKind, FrameMeta, FramePlace, LogWriter, Position};
+
+/// The writer, and the frames that are not written yet.
+/// The mutex `Shared::writer` guards it.
+#[derive(Debug)]
+pub(in crate::raft) struct RaftLogWriter {
+    /// `None` if the log is closed.
+    log: Option<LogWriter>,
+    /// The frames in the buffer of `log`, in their order.
+    pending: Vec<PendingFrame>,
+    /// The total size of the frames in `pending`.
+    pending_bytes: usize,
+    /// Bytes written since the last call of [`RaftLogWriter::take_written_bytes`].
+    written_bytes: u64,
+    /// Number of the batch that is being collected.
+    batch: u64,
+    /// The group whose state is updated after each write.
+    group: Arc<Group>,
+}
+
+/// A frame in the buffer.
+#[derive(Debug)]
+struct PendingFrame {
+    frame_bytes: u32,
+    what: FrameContent,
+}
+
+#[derive(Debug)]
+enum FrameContent {
+    Entry(Entry),
+    /// The first removed index.
+    Truncation(u64),
+    State,
+}
+
+fn closed() -> Error {
+    Error::new(Code::Closed, "the Raft log was closed")
+}
+
+impl RaftLogWriter {
+    pub fn new(log: LogWriter, group: Arc<Group>) -> Self {
+        let pending = Vec::new();
+        let pending_bytes = 0;
+        let written_bytes = 0;
+        RaftLogWriter { log: Some(log), pending, pending_bytes, written_bytes, batch: 1, group }
+    }
+
+    /// Returns the log. Fails if it is closed.
+    pub fn log(&mut self) -> Result<&mut LogWriter> {
+        self.log.as_mut().ok_or_else(closed)
+    }
+
+    /// Returns the log, or `None` if it is closed.
+    pub fn open_log(&self) -> Option<&LogWriter> {
+        self.log.as_ref()
+    }
+
+    /// Takes the log, which closes it.
+    pub fn take_log(&mut self) -> Result<LogWriter> {
+        self.log.take().ok_or_else(closed)
+    }
+
+    /// Returns the number of the batch to which frames are added now.
+    pub fn batch(&self) -> u64 {
+        self.batch
+    }
+
+    /// Adds an entry.
+    pub fn push_entry(&mut self, entry: Entry) -> Result<()> {
+        let payload = encode_payload(&entry.payload)?;
+        self.push(FrameKind::Entry, entry.log_id, &payload, FrameContent::Entry(entry))
+    }
+
+    /// Adds a truncation that removes the entries from `first_void` on.
+    pub fn push_truncation(&mut self, first_void: u64) -> Result<()> {
+        let payload = first_void.to_le_bytes();
+        let id = LogId::new_term_index(0, first_void);
+        self.push(FrameKind::Truncate, id, &payload, FrameContent::Truncation(first_void))
+    }
+
+    /// Adds a state, which becomes the group's state. `oldest` is the first segment that is still needed. If it is
+    /// `None`, the oldest existing segment is used.
+    pub fn push_state(&mut self, hard: HardState, oldest: Option<u64>) -> Result<()> {
+        let oldest = if let Some(oldest) = oldest { oldest } else { self.log()?.segments()[0].0 };
+        let id = LogId::new_term_index(0, 0);
+        self.push(FrameKind::State, id, &hard.encode(oldest), FrameContent::State)?;
+        self.group.state.lock().hard = hard;
+        Ok(())
+    }
+
+    fn push(
+        &mut self,
+        kind: FrameKind,
+        id: LogId,
+        payload: &[u8],
+        what: FrameContent,
+    ) -> Result<()> {
+        let frame_bytes = self.log()?.frame_bytes(0, payload.len());
+        self.make_room(frame_bytes)?;
+        let shard = self.group.number;
+        let term = id.leader_id.term;
+        let index = id.index;
+        let meta =
+            FrameMeta { shard, kind, term, index, request_id: &[], txn: [0; 16], apply_version: 1 };
+        self.log()?.append(&meta, payload)?;
+        self.note(frame_bytes, what);
+        Ok(())
+    }
+
+    fn note(&mut self, frame_bytes: usize, what: FrameContent) {
+        self.pending_bytes += frame_bytes;
+        let frame_bytes = frame_bytes as u32;
+        self.pending.push(PendingFrame { frame_bytes, what });
+    }
+
+    /// Writes the buffer if the next frame would make it larger than `RAFT_WRITE_BYTES_MAX`.
+    fn make_room(&mut self, frame_bytes: usize) -> Result<()> {
+        let full = self.pending_bytes + frame_bytes > RAFT_WRITE_BYTES_MAX;
+        if full && self.pending_bytes > 0 { self.write() } else { Ok(()) }
+    }
+
+    /// Writes all frames at once and updates the state of the group. If the write fails, the group has failed.
+    pub fn write(&mut self) -> Result<()> {
+        let pending = std::mem::take(&mut self.pending);
+        let pending_bytes = std::mem::take(&mut self.pending_bytes) as u64;
+        let writer = self.log()?;
+        if let Err(cause) = writer.write() {
+            self.group.fail(&cause);
+            return Err(cause);
+        }
+        // All frames of a write are adjacent in one segment, so the end of the write gives all positions.
+        let end = writer.written_end();
+        self.written_bytes += pending_bytes;
+        let mut offset = end.offset - pending_bytes;
+        let mut state = self.group.state.lock();
+        for PendingFrame { frame_bytes, what } in pending {
+            let place = FramePlace { start: Position { offset, ..end }, bytes: frame_bytes };
+            offset += u64::from(frame_bytes);
+            match what {
+                FrameContent::Entry(entry) => state.push(entry, place),
+                FrameContent::Truncation(first_void) => state.truncate(first_void),
+                FrameContent::State => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the number of bytes written since the last call.
+    pub fn take_written_bytes(&mut self) -> u64 {
+        std::mem::take(&mut self.written_bytes)
+    }
+
+    /// Writes the current batch and begins the next one.
+    pub fn write_batch(&mut self) -> Result<()> {
+        self.batch += 1;
+        self.write()
+    }
+}

@@ -1,0 +1,250 @@
+//! Turns the folder of a single database into a node of a cluster. No data is copied. The database is closed, an empty
+//! Raft log that continues after its last entry is created, and then the restart point is replaced. If a crash happens
+//! before the last step, the single database is unchanged.
+//!
+//! The Raft log has its own folder. The log of the single database stays closed, so no reader has to distinguish
+//! entries of both kinds.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use super::ended::Ended;
+use crate::collection::CollectionId;
+use crate::database::folder_lock::SERVER_LOCK;
+use crate::database::{Database, Options, recovery};
+use crate::disk::encryption::folder::KEY_FILES;
+use crate::disk::{Access, Vfs};
+use crate::error::{Code, Error, Result, Storage};
+use crate::raft::data::receiving::{begin_log, remove_within, replaced};
+use crate::raft::log::encoding::{membership_bytes, membership_of};
+use crate::raft::log::raft_log::{RaftLog, RaftLogOptions};
+use crate::raft::types::{LogId, Member, Membership, NodeId};
+use crate::shard::environment::level::Levels;
+use crate::shard::epoch::Epoch;
+use crate::shard::member::{self, Identity, LogPosition, Members};
+use crate::shard::restart_point::RestartPoint;
+use crate::sorting::ColdSort;
+
+const COPIED_AT_ONCE: usize = 1 << 20;
+/// The newest log entries use up to this part of the memory budget.
+const CACHE_PART: usize = 16;
+
+/// Returns the folder of the Raft log. `dir` is the folder of the database.
+pub fn log_folder(dir: &Path) -> PathBuf {
+    dir.join("raft")
+}
+
+/// Returns the state of the node in `dir`, or `None` if there is no node. A node whose process ended during a copy has
+/// the state from before the copy.
+fn node_in(options: &Options, dir: &Path) -> Result<Option<member::Member>> {
+    let vfs = &*options.host.vfs;
+    let found = match RestartPoint::load(vfs, dir, recovery::SHARD)? {
+        Some(found) => Some(found),
+        None => replaced(vfs, dir)?,
+    };
+    Ok(found.and_then(|(_, restart)| restart.member))
+}
+
+/// Whether the folder contains a node of a cluster.
+pub fn is_member(options: &Options, dir: &Path) -> Result<bool> {
+    node_in(options, dir).map(|node| node.is_some())
+}
+
+/// Returns the address at which clients reach the node in `dir`, as stored in its membership.
+pub fn client_address(options: &Options, dir: &Path) -> Result<String> {
+    let member = node_in(options, dir)?;
+    let member = member.ok_or_else(|| Error::invalid("the database belongs to no cluster"))?;
+    let members = membership_of(&member.members.bytes)?;
+    let own = members.get_node(&member.identity.node);
+    Ok(own.map(|own| own.client_address().to_owned()).unwrap_or_default())
+}
+
+/// Returns the identity of the node in `dir`, and the addresses at which clients reach the other members.
+pub fn others(options: &Options, dir: &Path) -> Result<(Identity, Vec<String>)> {
+    let member = node_in(options, dir)?;
+    let member = member.ok_or_else(|| Error::invalid("the database belongs to no cluster"))?;
+    let members = membership_of(&member.members.bytes)?;
+    let others = members.nodes().filter(|(number, _)| **number != member.identity.node);
+    let addresses = others.map(|(_, other)| other.client_address().to_owned());
+    Ok((member.identity, addresses.filter(|address| !address.is_empty()).collect()))
+}
+
+/// Returns the members of the cluster that the node in `dir` knows, in the order of their numbers.
+pub fn members(options: &Options, dir: &Path) -> Result<Vec<Member>> {
+    let member = node_in(options, dir)?;
+    let member = member.ok_or_else(|| Error::invalid("the database belongs to no cluster"))?;
+    let members = membership_of(&member.members.bytes)?;
+    Ok(members.nodes().map(|(_, member)| member.clone()).collect())
+}
+
+/// Whether the stopped node in `dir` knows that a newer cluster continues its database.
+pub fn is_continued(options: &Options, dir: &Path) -> Result<bool> {
+    Ok(Ended::load(&*options.host.vfs, dir)? == Some(Ended::Continued))
+}
+
+/// Records in the database in `dir` that all nodes of the new cluster `group` have the level of this program. Without this step
+/// before the database is copied for them, the cluster finds it out when all of them run.
+pub fn prepare(dir: &Path, options: &Options, group: [u8; 16]) -> Result<()> {
+    let database = Database::open(dir, options)?;
+    Levels::record_first(&database.shard, group)?;
+    database.close_completely()
+}
+
+/// Makes the database in `dir` node `node` of a new group with these members. If several nodes are created together,
+/// each must have a copy of the same database, which must have been closed before it was copied.
+pub fn found(
+    dir: &Path,
+    options: &Options,
+    node: NodeId,
+    group: [u8; 16],
+    members: &Membership,
+) -> Result<()> {
+    let vfs = &*options.host.vfs;
+    // Opening and closing completes pending replays, signatures and restores.
+    Database::open(dir, options)?.close_completely()?;
+    let _lock = recovery::take_lock(vfs, dir, false)?;
+    let (database_id, mut restart) = RestartPoint::load(vfs, dir, recovery::SHARD)?
+        .ok_or_else(|| Error::new(Code::NotFound, "the database was deleted meanwhile"))?;
+    if !restart.clean {
+        return Err(Error::new(Code::Locked, "another process has opened the database meanwhile"));
+    }
+    if !restart.groups.is_empty() {
+        let detail = "a database with several groups cannot become a node of a cluster";
+        return Err(Error::new(Code::Unsupported, detail));
+    }
+    let bytes = membership_bytes(members)?.into();
+    let position = LogPosition { term: 0, index: restart.applied };
+    // The log may be that of an earlier attempt, or of an earlier cluster.
+    remove_within(vfs, &log_folder(dir))?;
+    begin_log(options, dir, database_id, LogId::new_term_index(position.term, position.index))?;
+    restart.member = Some(member::Member {
+        identity: Identity { group, node },
+        term: position.term,
+        epoch: Epoch::default(),
+        members: Members { position, bytes },
+        seen: restart.applied,
+    });
+    restart.store(vfs, dir, database_id, recovery::SHARD)
+}
+
+/// Opens the Raft log of a node whose database is open.
+pub fn open_log(database: &Database) -> Result<RaftLog> {
+    RaftLog::open(&log_options(database)).map(|(log, _)| log)
+}
+
+/// Returns the location and the sizes of the Raft log of `database`.
+fn log_options(database: &Database) -> RaftLogOptions {
+    let env = &database.shard.env;
+    let dir = log_folder(&env.dir);
+    let segment_bytes = env.tuning.log_segment_bytes;
+    let options = RaftLogOptions::new(env.host.vfs.clone(), dir, env.database_id.0);
+    let cache_bytes = options.cache_bytes.min(env.tuning.memory_bytes as usize / CACHE_PART);
+    // A node can have many groups.
+    let cache_bytes = if env.root_id == env.database_id { cache_bytes } else { cache_bytes / 4 };
+    let group = env.group;
+    let env = Some(env.clone());
+    RaftLogOptions { group, segment_bytes, cache_bytes, env, ..options }
+}
+
+/// Opens the Raft log of a stopped node, or creates it. The caller must hold the lock of the folder `dir`.
+pub(in crate::raft) fn open_stopped_log(
+    options: &Options,
+    dir: &Path,
+    database_id: CollectionId,
+) -> Result<RaftLog> {
+    let raft = RaftLogOptions::new(options.host.vfs.clone(), log_folder(dir), database_id.0);
+    let segment_bytes = options.tuning.log_segment_bytes;
+    let raft = RaftLogOptions { group: options.group, segment_bytes, ..raft };
+    RaftLog::open(&raft).map(|(log, _)| log)
+}
+
+/// Creates a cluster of several nodes at once. Each gets a copy of the database in the first folder, which is created
+/// if it does not exist. The other folders must be empty or missing, so that no data is ever overwritten.
+pub fn found_together(options: &Options, nodes: &[(PathBuf, Member)]) -> Result<()> {
+    let vfs = &*options.host.vfs;
+    let Some(((first, _), others)) = nodes.split_first() else {
+        return Err(Error::invalid("a cluster needs at least one node"));
+    };
+    for (dir, _) in others {
+        if vfs.list(dir).is_ok_and(|entries| !entries.is_empty()) {
+            return Err(Error::invalid(format!(
+                "{} is not empty, and a new cluster needs empty folders for its other nodes; if an earlier \
+                 attempt was interrupted, delete it",
+                dir.display()
+            )));
+        }
+    }
+    let group: [u8; 16] = options.host.random.array();
+    prepare(first, options, group)?;
+    for (dir, _) in others {
+        copy_folder(vfs, first, dir)?;
+    }
+    let numbered = || (1..).zip(nodes);
+    let members: BTreeMap<NodeId, Member> =
+        numbered().map(|(number, (_, member))| (number, member.clone())).collect();
+    let voters = members.keys().copied().collect();
+    let members = Membership::new(vec![voters], members)
+        .map_err(|error| Error::invalid(format!("invalid cluster members: {error}")))?;
+    let mut ends = Vec::new();
+    for (number, (dir, _)) in numbered().collect::<Vec<_>>().into_iter().rev() {
+        found(dir, options, number, group, &members)?;
+        let (_, restart) = RestartPoint::load(vfs, dir, recovery::SHARD)?
+            .ok_or_else(|| Error::new(Code::NotFound, "the database was deleted meanwhile"))?;
+        ends.push((restart.applied, restart.collections));
+    }
+    match ends.iter().all(|end| *end == ends[0]) {
+        true => Ok(()),
+        false => Err(Error::new(Code::Internal, "the copies of the database differ")),
+    }
+}
+
+fn copy_folder(vfs: &dyn Vfs, from: &Path, to: &Path) -> Result<()> {
+    vfs.create_dir(to).during("copy", from)?;
+    let mut entries = vfs.list(from).during("copy", from)?;
+    // With the keys of the folder, its other files are encrypted when they are written.
+    entries.cold_sort_by_key(|entry| !KEY_FILES.contains(&&*entry.name));
+    for entry in entries {
+        let (from, to) = (from.join(&entry.name), to.join(&entry.name));
+        if entry.is_dir {
+            copy_folder(vfs, &from, &to)?;
+        } else if !["LOCK", SERVER_LOCK, "SOCKET"].contains(&&*entry.name) {
+            copy_file(vfs, &from, &to).during("copy", &from)?;
+        }
+    }
+    vfs.sync_dir(to).during("copy", from)
+}
+
+fn copy_file(vfs: &dyn Vfs, from: &Path, to: &Path) -> std::io::Result<()> {
+    let source = vfs.open(from, Access::Read)?;
+    let is_private = vfs.is_private(from)?.unwrap_or(false);
+    let target = vfs.create(to, is_private)?;
+    let mut bytes = vec![0; COPIED_AT_ONCE];
+    let mut offset = 0;
+    loop {
+        let count = source.read_at(&mut bytes, offset)?;
+        if count == 0 {
+            return target.sync_data();
+        }
+        target.write_all_at(&bytes[..count], offset)?;
+        offset += count as u64;
+    }
+}
+
+#[cfg(test)]
+#[cfg(not(explored))]
+mod tests {
+    use super::*;
+    use crate::Tuning;
+
+    #[test]
+    fn the_cache_of_the_raft_log_takes_at_most_a_sixteenth_of_the_memory_budget() {
+        // A large budget does not raise the cache above its default size.
+        for (memory_mb, cache_mb) in [(64, 4), (1024, 16)] {
+            let folder = tempfile::tempdir().unwrap();
+            let options = Options::new().tuning(Tuning::for_memory(memory_mb << 20));
+            let db = options.open(folder.path()).unwrap();
+            assert_eq!(log_options(db.database()).cache_bytes, cache_mb << 20, "{memory_mb} MiB");
+            db.close().unwrap();
+        }
+    }
+}

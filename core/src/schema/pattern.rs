@@ -1,0 +1,308 @@
+//! The patterns of a schema and of `$regex`: regular expressions that are searched for in a text, in time linear in
+//! the text. The syntax is that of the crate `regex`. As JSON Schema recommends, character classes
+//! have their meaning in ECMA-262: `\d`, `\w` and `\b` only include ASCII. The length of a pattern and
+//! the memory for matching it are limited.
+//!
+//! A linear matcher supports no back-references and no look-around, so both are refused. The
+//! exception are look-aheads directly after a leading `^`, which pydantic and zod generate for
+//! decimals and mail addresses. Each of them is compiled as a separate pattern.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use regex::{Regex, RegexBuilder};
+
+use crate::limits::{
+    FILTER_PATTERN_PROGRAM_BYTES_MAX, SCHEMA_DEPTH_MAX, SCHEMA_PATTERN_BYTES_MAX,
+    SCHEMA_PATTERN_CACHE_BYTES_MAX, SCHEMA_PATTERN_PROGRAM_BYTES_MAX,
+};
+
+/// A compiled pattern.
+#[derive(Debug)]
+pub(crate) struct Pattern {
+    text: String,
+    regex: Regex,
+    /// Look-aheads at the beginning, and whether each must match.
+    ahead: Vec<(bool, Regex)>,
+}
+
+impl Pattern {
+    /// Whether the pattern is found anywhere in `text`.
+    pub(crate) fn is_found_in(&self, text: &str) -> bool {
+        self.regex.is_match(text)
+            && self.ahead.iter().all(|(wanted, ahead)| ahead.is_match(text) == *wanted)
+    }
+
+    /// The text of the pattern.
+    pub(super) fn as_str(&self) -> &str {
+        &self.text
+    }
+}
+
+/// Compiles the patterns of one schema. Equal patterns are compiled once, and all share one budget.
+pub(crate) struct Patterns<'s> {
+    known: HashMap<&'s str, Result<Arc<Pattern>, String>>,
+    budget: usize,
+    bytes_left: usize,
+    /// What has the patterns, for messages.
+    owner: &'static str,
+}
+
+impl<'s> Patterns<'s> {
+    pub(super) fn new() -> Self {
+        Self::of("schema", SCHEMA_PATTERN_PROGRAM_BYTES_MAX)
+    }
+
+    /// For the patterns of one filter.
+    pub(crate) fn of_filter() -> Self {
+        Self::of("filter", FILTER_PATTERN_PROGRAM_BYTES_MAX)
+    }
+
+    fn of(owner: &'static str, budget: usize) -> Self {
+        Patterns { known: HashMap::new(), budget, bytes_left: budget, owner }
+    }
+
+    /// Returns the compiled pattern, or one line that describes the fault in `text`.
+    pub(super) fn get(&mut self, text: &'s str) -> Result<Arc<Pattern>, String> {
+        if let Some(known) = self.known.get(text) {
+            return known.clone();
+        }
+        let made = self.compile(text);
+        self.known.insert(text, made.clone());
+        made
+    }
+
+    /// Like [`Patterns::get`], without keeping the result.
+    pub(crate) fn compile(&mut self, text: &str) -> Result<Arc<Pattern>, String> {
+        if text.len() > SCHEMA_PATTERN_BYTES_MAX {
+            return Err(format!("{} bytes, the limit is {SCHEMA_PATTERN_BYTES_MAX}", text.len()));
+        }
+        let (ahead, rest) = split_ahead(text).unwrap_or_else(|| (Vec::new(), text.to_owned()));
+        let regex = self.program(&rest)?;
+        let programs = ahead
+            .into_iter()
+            .map(|(wanted, text)| self.program(&text).map(|program| (wanted, program)));
+        let ahead = programs.collect::<Result<_, String>>()?;
+        Ok(Arc::new(Pattern { text: text.to_owned(), regex, ahead }))
+    }
+
+    /// The crate does not report the size of a compiled pattern, only whether it is within a limit.
+    /// So this tries increasing limits. Failed attempts take time too, so they use up the budget.
+    fn program(&mut self, text: &str) -> Result<Regex, String> {
+        let translated = translate(text);
+        let mut limit = SCHEMA_PATTERN_PROGRAM_BYTES_MAX / 512;
+        while self.bytes_left > 0 {
+            let bytes = limit.min(self.bytes_left);
+            let made = RegexBuilder::new(&translated)
+                .size_limit(bytes)
+                .dfa_size_limit(SCHEMA_PATTERN_CACHE_BYTES_MAX)
+                .nest_limit(SCHEMA_DEPTH_MAX as u32)
+                .build();
+            match made {
+                Err(regex::Error::CompiledTooBig(_)) if limit < self.bytes_left => limit *= 2,
+                Err(regex::Error::CompiledTooBig(_)) => self.bytes_left = 0,
+                other => {
+                    self.bytes_left -= bytes;
+                    return other.map_err(|error| reason(&error.to_string()));
+                }
+            }
+        }
+        let Patterns { budget, owner, .. } = self;
+        Err(format!(
+            "more than the {budget} bytes that the programs of all patterns of a {owner} may take"
+        ))
+    }
+}
+
+/// Splits `^(?!a)(?=b)c` into the look-aheads `^(?:a)` (must not match) and `^(?:b)` (must match), and
+/// the rest `^c`. All of them begin at the start of the text, so they can be matched separately.
+/// Returns `None` if the pattern has another form.
+fn split_ahead(text: &str) -> Option<(Vec<(bool, String)>, String)> {
+    let mut rest = text.strip_prefix('^')?;
+    let mut ahead = Vec::new();
+    loop {
+        let wanted = match rest.get(..3) {
+            Some("(?!") => false,
+            Some("(?=") => true,
+            _ => break,
+        };
+        let (end, _) = group_end(&rest[3..]);
+        let end = 3 + end?;
+        ahead.push((wanted, format!("^(?:{})", &rest[3..end])));
+        rest = &rest[end + 1..];
+    }
+    // The look-aheads would not apply to a second alternative on the outer level.
+    let (_, has_alternative) = group_end(rest);
+    (!ahead.is_empty() && !has_alternative).then(|| (ahead, format!("^{rest}")))
+}
+
+/// The position of the parenthesis that closes the group around `text`, and whether the group has a
+/// `|` that is not inside an inner group.
+fn group_end(text: &str) -> (Option<usize>, bool) {
+    let mut depth = 0_usize;
+    let mut in_class = false;
+    let mut has_alternative = false;
+    let mut chars = text.char_indices();
+    while let Some((at, char)) = chars.next() {
+        match char {
+            '\\' => drop(chars.next()),
+            ']' => in_class = false,
+            _ if in_class => {}
+            '[' => in_class = true,
+            '(' => depth += 1,
+            ')' if depth == 0 => return (Some(at), has_alternative),
+            ')' => depth -= 1,
+            '|' => has_alternative |= depth == 0,
+            _ => {}
+        }
+    }
+    (None, has_alternative)
+}
+
+/// Replaces classes that have another meaning in ECMA-262 by sets of the right characters. In a set, `.` is a plain
+/// character and stays. A boundary in a set is still refused.
+fn translate(text: &str) -> String {
+    let mut translated = String::with_capacity(text.len());
+    let mut rest = text.chars().peekable();
+    // How many sets are open. The crate allows sets in sets.
+    let mut sets = 0_usize;
+    let keeps_dots = has_dot_flag(text);
+    while let Some(char) = rest.next() {
+        if char != '\\' {
+            match char {
+                '.' if sets == 0 && !keeps_dots => {
+                    translated.push_str(r"[^\n\r\u{2028}\u{2029}]");
+                    continue;
+                }
+                '[' => sets += 1,
+                ']' => sets = sets.saturating_sub(1),
+                _ => {}
+            }
+            translated.push(char);
+            // A bracket that closes a set cannot be its first character, so it is a plain one there.
+            if char == '[' {
+                translated.extend(rest.next_if_eq(&'^'));
+                translated.extend(rest.next_if_eq(&']'));
+            }
+            continue;
+        }
+        match rest.next() {
+            Some('d') => translated.push_str("[0-9]"),
+            Some('D') => translated.push_str("[^0-9]"),
+            Some('w') => translated.push_str("[0-9A-Za-z_]"),
+            Some('W') => translated.push_str("[^0-9A-Za-z_]"),
+            Some('s') => translated.push_str(r"[\t-\r\p{Zs}\u{2028}\u{2029}\u{FEFF}]"),
+            Some('S') => translated.push_str(r"[^\t-\r\p{Zs}\u{2028}\u{2029}\u{FEFF}]"),
+            // `\b{start}` is another assertion and no repetition.
+            Some(boundary @ ('b' | 'B')) if rest.peek() != Some(&'{') => {
+                translated.push_str("(?-u:\\");
+                translated.push(boundary);
+                translated.push(')');
+            }
+            other => {
+                translated.push('\\');
+                translated.extend(other);
+            }
+        }
+    }
+    translated
+}
+
+/// Whether the pattern sets the flag `s`, as in `(?s)`. `.` then includes line ends. ECMA-262 has no such groups.
+fn has_dot_flag(text: &str) -> bool {
+    text.split("(?").skip(1).any(|group| {
+        let flags = group.split([')', ':']).next().unwrap_or_default();
+        let are_flags = flags.chars().all(|flag| flag.is_ascii_alphabetic() || flag == '-');
+        are_flags && flags.split('-').next().is_some_and(|set| set.contains('s'))
+    })
+}
+
+/// Extracts the last line, which describes the fault. The lines before it show the pattern with a marker.
+fn reason(drawing: &str) -> String {
+    let last = drawing.lines().next_back().unwrap_or("not a regular expression").trim();
+    last.strip_prefix("error: ").unwrap_or(last).to_owned()
+}
+
+#[cfg(test)]
+#[cfg(not(explored))]
+mod tests {
+    use super::*;
+
+    fn matches(pattern: &str, text: &str) -> bool {
+        Patterns::new().get(pattern).unwrap().is_found_in(text)
+    }
+
+    #[test]
+    fn digits_words_and_boundaries_are_ascii_and_the_rest_is_unicode() {
+        for (pattern, yes, no) in [
+            (r"^\d$", "7", "٧"),
+            (r"^\D$", "٧", "7"),
+            (r"^\w+$", "a_9", "ä"),
+            (r"^\W$", "ä", "a"),
+            (r"^[\w.-]+$", "a.b-c", "a b"),
+            (r"^[^\d-]$", "x", "-"),
+            (r"^[\Wa]$", "a", "b"),
+            (r"\bx\b", "äxä", "axa"),
+            (r"a\Bb", "ab", "a b"),
+            (r"\\d", r"\d", "1"),
+            (r"^.$", "ä", "ää"),
+            (r"^.$", "\u{85}", "\r"),
+            (r"^a.b$", "a\tb", "a\u{2028}b"),
+            (r"^[.]$", ".", "x"),
+            (r"^[].]x.$", "]xy", "yxy"),
+            (r"^[^].]\..$", "a.b", ".xb"),
+            (r"^[a[.]]$", ".", "b"),
+            (r"(?s)^.$", "\n", "ab"),
+            (r"^(?P<s>.)$", "a", "\r"),
+            (r"^\s$", "\u{2003}", "x"),
+            (r"^[\s-]+\S$", "\u{FEFF}-\tx", "x "),
+            (r"^\p{L}$", "я", "1"),
+            (r"^\u00e4\/$", "ä/", "a/"),
+            (r"^\u{1F980}$", "🦀", "a"),
+            (r"(?i)^ä$", "Ä", "a"),
+            (r"\b{start}x", " xa", "ax"),
+        ] {
+            assert!(matches(pattern, yes) && !matches(pattern, no), "{pattern}");
+        }
+        for refused in [r"[\b]", r"a\", r"\1", "(?=a)", "(?<!a)", "[z-a]", "a**b)", "\\z{"] {
+            assert!(Patterns::new().get(refused).is_err(), "{refused}");
+        }
+    }
+
+    #[test]
+    fn look_aheads_at_the_beginning_are_patterns_of_their_own() {
+        let decimal = r"^(?!^[-+.]*$)[+-]?0*\d*\.?\d*$";
+        let mail =
+            r"^(?!\.)(?!.*\.\.)([A-Za-z0-9_'+\-\.]*)[A-Za-z0-9_+-]@([A-Za-z0-9-]+\.)+[a-z]{2,}$";
+        for (pattern, yes, no) in [
+            (decimal, "-12.50", "-."),
+            (decimal, "0", ""),
+            (mail, "ada@example.com", ".ada@example.com"),
+            (mail, "a.b@example.com", "a..b@example.com"),
+            ("^(?=[)|]x)..$", ")x", "yx"),
+        ] {
+            assert!(matches(pattern, yes) && !matches(pattern, no), "{pattern}");
+        }
+        for refused in ["^(?!a)b|c", "^a(?!b)", "(?!a)b", "^(?!a", "^(?!(?!a))b"] {
+            assert!(Patterns::new().get(refused).is_err(), "{refused}");
+        }
+    }
+
+    #[test]
+    fn programs_share_one_budget() {
+        let share = SCHEMA_PATTERN_PROGRAM_BYTES_MAX / 512;
+        let texts: Vec<String> = (0..20).map(|at| format!("^a{at}$")).collect();
+        let mut patterns = Patterns::new();
+        assert!(texts[..5].iter().all(|text| patterns.get(text).is_ok()));
+        assert_eq!(patterns.bytes_left, 507 * share, "512 small patterns fit");
+        // Compiling all of them takes seconds.
+        patterns.bytes_left = 5 * share;
+        assert!(texts[5..10].iter().all(|text| patterns.get(text).is_ok()));
+        assert!(texts[10..].iter().all(|text| patterns.get(text).is_err()));
+        assert!(patterns.get(&texts[0]).is_ok(), "what is compiled stays");
+        assert!(Patterns::new().get(r"^\p{L}{1,255}$").is_ok());
+        let mut patterns = Patterns { bytes_left: 8 * share, ..Patterns::new() };
+        assert!(patterns.get(r"((\p{L}{99}){99}){99}").is_err());
+        assert!(patterns.get("a").unwrap_err().contains("all patterns"), "trying has its price");
+    }
+}

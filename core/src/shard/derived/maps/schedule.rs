@@ -1,0 +1,247 @@
+//! Decides which full run is built next. A *unit* has 65,536 leaves. The runs of a map follow from its number of whole units: one
+//! for each 1,024 of them, and then one for each digit of the rest in base 4. So a proof passes at most five short runs. In base 2
+//! it would pass ten, and be a third longer.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use crate::error::{Code, Error, Result};
+use crate::host::cancel::Cancel;
+use crate::maps::{Builder, Run};
+use crate::proof::Positions;
+use crate::proof::answer::Definition;
+use crate::shard::Shard;
+use crate::shard::background::sealer::Sealer;
+use crate::shard::environment::Environment;
+use crate::shard::open_collection::OpenCollection;
+use crate::shard::state::View;
+
+/// The units of the longest run. An erasure writes a whole run again.
+const UNITS_MAX: u64 = 1024;
+/// While older leaves are read, this many units are merged as soon as they exist.
+const UNITS_AT_ONCE: u64 = 64;
+/// A caller that waits for a statement also does the merges of so many units. It leaves longer ones to the workers, unless the map
+/// has more than `SURPLUS_RUNS_MAX` runs too many. This happens if only short commands open the database.
+const SHORT_MERGE_UNITS: u64 = 16;
+const SURPLUS_RUNS_MAX: usize = 4;
+
+/// How far a map is built on this node.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct MapProgress {
+    /// The share of the whole units that its runs cover, from 0 to 1.
+    pub built: f64,
+    /// The length of its files.
+    pub bytes: u64,
+    /// Why it does not grow.
+    pub problem: Option<String>,
+}
+
+/// The runs that a map of so many units should have.
+fn layout(units: u64) -> Vec<Range<u64>> {
+    let mut ends: Vec<u64> = (0..=units / UNITS_MAX).map(|long| long * UNITS_MAX).collect();
+    ends.extend([256, 64, 16, 4, 1].map(|digit| units / digit * digit));
+    ends.dedup();
+    ends.windows(2).map(|pair| pair[0]..pair[1]).collect()
+}
+
+/// The runs from the first leaf on, up to the first gap.
+pub(in crate::shard) fn unbroken(runs: &[Arc<Run>]) -> (&[Arc<Run>], u64) {
+    let mut end = 0;
+    let count = runs
+        .iter()
+        .take_while(|run| {
+            run.seqs().start == end && {
+                end = run.seqs().end;
+                true
+            }
+        })
+        .count();
+    (&runs[..count], end)
+}
+
+/// The leaves of the next run to make. `has_caller` leaves out what a statement need not wait for.
+fn next_run(
+    runs: &[Arc<Run>],
+    unit: u64,
+    end_seq: u64,
+    erased: &Positions,
+    has_caller: bool,
+) -> Option<Range<u64>> {
+    if let Some(outdated) = runs.iter().find(|run| run.compare_erased(erased).is_lt()) {
+        return Some(outdated.seqs());
+    }
+    let (runs, covered) = unbroken(runs);
+    let is_whole = |seqs: &Range<u64>| {
+        runs.iter().any(|run| run.seqs().start <= seqs.start && seqs.end <= run.seqs().end)
+    };
+    if covered + unit <= end_seq {
+        let last = covered.saturating_sub(UNITS_AT_ONCE * unit)..covered;
+        let is_due =
+            covered > 0 && covered.is_multiple_of(UNITS_AT_ONCE * unit) && !is_whole(&last);
+        return Some(if is_due { last } else { covered..covered + unit });
+    }
+    let wanted = layout(covered / unit);
+    let may_be_long = !has_caller || runs.len() > wanted.len() + SURPLUS_RUNS_MAX;
+    let due = wanted
+        .into_iter()
+        .filter(|units| may_be_long || units.end - units.start <= SHORT_MERGE_UNITS);
+    due.map(|units| units.start * unit..units.end * unit).find(|seqs| !is_whole(seqs))
+}
+
+/// Builds the runs of the maps of one collection.
+pub(in crate::shard) struct RunBuilder<'a> {
+    env: &'a Environment,
+    sealer: &'a Sealer,
+    view: &'a View,
+    /// Ends a build with an error.
+    cancel: &'a dyn Cancel,
+}
+
+impl<'a> RunBuilder<'a> {
+    pub fn new(shard: &'a Shard, view: &'a View, cancel: &'a dyn Cancel) -> Self {
+        RunBuilder { env: &shard.env, sealer: &shard.sealer, view, cancel }
+    }
+
+    /// Builds one full run in the background. Returns false if none is due.
+    pub fn build_next(&self) -> Result<bool> {
+        let maps = &self.view.collection.maps;
+        // A caller that has the turn builds the same runs, but may leave long merges.
+        let Some(_turn) = maps.building.try_lock() else { return Ok(false) };
+        let built = self.build_run(false);
+        if let Some(held) = &mut *maps.held.lock() {
+            held.problem = built.as_ref().err().map(Error::to_string);
+        }
+        // `describe` shows each failure. Only that of the disk is damage.
+        built.or_else(
+            |error| if error.code() == Code::StorageFailed { Err(error) } else { Ok(false) },
+        )
+    }
+
+    /// Builds the next full run of a collection, and deletes those that are not needed any more. Returns false if none was due. The
+    /// caller has the turn.
+    pub(in crate::shard) fn build_run(&self, has_caller: bool) -> Result<bool> {
+        let &RunBuilder { env, view, cancel, .. } = self;
+        let collection = &view.collection;
+        let wanted = view.descriptor.maps()?;
+        collection.sweep_maps(env, &wanted)?;
+        let erasures = collection.erasures_for_table();
+        let unit = collection.unit_leaves();
+        let end_seq = collection.ledger.position().end_seq;
+        for definition in &wanted {
+            let known = collection.with_maps(|held| Ok(held.full_of(definition)))?;
+            let Some(seqs) = next_run(&known, unit, end_seq, &erasures.positions, has_caller)
+            else {
+                continue;
+            };
+            // A purge may have deleted the files since the view was taken.
+            view.check_live()?;
+            self.sealer.note_maps(env)?;
+            // Runs must not be what fills the disk.
+            let inputs = known.iter().filter(|run| seqs.contains(&run.seqs().start));
+            let needed = inputs.map(|run| run.bytes).sum::<u64>() + 2 * env.tuning.log_bytes_max;
+            collection.check_space(env, "building the maps", needed)?;
+            let builder = collection.map_builder(definition, &erasures.positions, cancel);
+            match builder.make(seqs, &known) {
+                Ok(run) => {
+                    // The sweep of the next step deletes its inputs.
+                    collection.maps.folder.sync()?;
+                    collection.with_maps(|held| {
+                        held.add_file(&run);
+                        held.add_full(run);
+                        Ok(())
+                    })?;
+                }
+                Err(error) => {
+                    if let Some(_no_tails) = collection.maps.tails.try_lock() {
+                        collection
+                            .with_maps(|held| collection.maps.folder.keep_only(&held.files))?;
+                    }
+                    collection.recover_build(env, &builder, error)?;
+                }
+            }
+            return Ok(true);
+        }
+        Ok(false)
+    }
+}
+
+impl View {
+    /// Reports progress to waiting callers. Fails if the work on the maps has to end.
+    pub(in crate::shard) fn go_on_mapping(
+        &self,
+        env: &Environment,
+        cancel: &dyn Cancel,
+    ) -> Result<()> {
+        cancel.check().and(self.check_live()).map(|()| env.workers.advance())
+    }
+}
+
+impl OpenCollection {
+    /// Returns what writes the run files of one map.
+    pub(in crate::shard) fn map_builder<'a>(
+        &'a self,
+        map: &'a Definition,
+        erased: &'a Positions,
+        cancel: &'a dyn Cancel,
+    ) -> Builder<'a> {
+        Builder::new(&self.ledger, &self.maps.folder, map, erased, cancel)
+    }
+
+    /// Returns `error`, unless the build can be repeated: a record was erased meanwhile, or an input is damaged.
+    pub(in crate::shard) fn recover_build(
+        &self,
+        env: &Environment,
+        builder: &Builder<'_>,
+        error: Error,
+    ) -> Result<()> {
+        let is_erased =
+            builder.missing_seq.get().is_some_and(|seq| self.erasures_for_table().contains(seq));
+        if error.code() == Code::Corrupt {
+            env.pool.damages().note(&error);
+        }
+        if is_erased || self.discard_run(env, &error)? { Ok(()) } else { Err(error) }
+    }
+
+    /// How far a map is built.
+    pub fn map_progress(&self, definition: &Definition) -> MapProgress {
+        let due = self.ledger.position().end_seq / self.unit_leaves() * self.unit_leaves();
+        let progress = self.with_maps(|held| {
+            let (_, covered) = unbroken(&held.full_of(definition));
+            let files = held.files.iter().filter(|run| run.footer.definition == *definition);
+            Ok(MapProgress {
+                built: if covered >= due { 1.0 } else { covered as f64 / due as f64 },
+                bytes: files.map(|run| run.bytes).sum(),
+                problem: held.problem.clone(),
+            })
+        });
+        progress.unwrap_or_else(|error| MapProgress {
+            problem: Some(error.to_string()),
+            ..MapProgress::default()
+        })
+    }
+}
+
+#[cfg(test)]
+#[cfg(not(explored))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_layout_has_few_runs_and_never_divides_an_earlier_one() {
+        assert_eq!(
+            layout(1527),
+            [0..1024, 1024..1280, 1280..1472, 1472..1520, 1520..1524, 1524..1527]
+        );
+        assert!(layout(0).is_empty());
+        for units in 1..3000 {
+            let before = layout(units - 1);
+            let now = layout(units);
+            assert!(now.len() as u64 <= units / UNITS_MAX + 5 && now.last().unwrap().end == units);
+            assert!(
+                before
+                    .iter()
+                    .all(|old| now.iter().any(|new| new.start <= old.start && old.end <= new.end))
+            );
+        }
+    }
+}

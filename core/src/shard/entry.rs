@@ -1,0 +1,133 @@
+//! Log entries of a shard and their encoding.
+//!
+//! Duplicates, timestamps, salts and seals are decided before an entry is logged. So applying an entry makes no
+//! decisions, never rejects the entry, and creates the same leaves on every replica.
+//!
+//! All integers are little-endian. The first byte is the kind of the entry:
+//! - 1, batch: see `shard/entry/batch.rs`.
+//! - 2, seals: see `shard/entry/seal.rs`.
+//! - 3 to 6, two-phase commit: see `shard/prepared/step.rs`. Kind 3 contains a batch whose time and sequence numbers are
+//!   zero.
+//! - 7, signed checkpoints: see `shard/entry/signed.rs`.
+//! - 8, a batch with an erasure: the same as kind 1. Versions that do not know erasures refuse it.
+//! - 9, results of requests that move here with a collection: see `Requests` in `requests.rs`.
+
+mod batch;
+mod batch_builder;
+mod proposal;
+mod reader;
+mod record;
+pub mod requests;
+mod seal;
+pub mod signed;
+
+use bytes::Bytes;
+
+use crate::collection::{CollectionId, Descriptor};
+use crate::document::Document;
+use crate::error::{Code, Error, Result};
+use crate::shard::entry::requests::Requests;
+use crate::shard::entry::signed::Signed;
+use crate::shard::prepared;
+use crate::shard::prepared::Step;
+
+pub use batch::{Batch, Part};
+pub(in crate::shard) use batch::{decode_batch, first_collection};
+pub use batch_builder::{Actor, BatchBuilder};
+pub use proposal::Proposal;
+pub(in crate::shard) use reader::{Reader, malformed};
+pub use record::{NewRecord, Slot, own_seq};
+pub use seal::{Seal, encode_seals};
+
+const TAG_BATCH: u8 = 1;
+const TAG_SEAL: u8 = 2;
+/// Kinds 3 to 6 are defined in `shard/prepared/step.rs`.
+pub(in crate::shard) const TAG_SIGNED: u8 = 7;
+const TAG_ERASING: u8 = 8;
+pub(in crate::shard) const TAG_ANSWERS: u8 = 9;
+
+/// A log entry.
+#[derive(Debug)]
+pub enum Entry {
+    /// Records of one operation or transaction, in one or more collections.
+    Batch(Batch),
+    /// Ends of blocks.
+    Seals(Vec<Seal>),
+    /// A step of two-phase commit.
+    TwoPhase(Step),
+    /// Checkpoints that are about to be signed.
+    Signed(Vec<(CollectionId, Signed)>),
+    /// Stored results of requests that another group has executed.
+    Answers(Requests),
+}
+
+/// Whether an entry orders that records are erased.
+pub(in crate::shard) fn is_erasing(payload: &[u8]) -> bool {
+    payload.first() == Some(&TAG_ERASING)
+}
+
+/// Returns the version of the log that a reader must know to apply this entry.
+pub(in crate::shard) fn apply_version(payload: &[u8]) -> u8 {
+    if is_erasing(payload) { 2 } else { 1 }
+}
+
+/// Returns an entry with only the records, seals or checkpoints of one reserved collection. Returns `None` if it has none.
+pub(in crate::shard) fn part_of(payload: &Bytes, id: CollectionId) -> Result<Option<Bytes>> {
+    let mut reader = Reader { bytes: payload, at: 0 };
+    Ok(match reader.get()? {
+        TAG_BATCH | TAG_ERASING => batch::only_part(payload, id)?,
+        TAG_SEAL => {
+            let mut seals = seal::decode_seals(&mut reader)?;
+            seals.retain(|seal| seal.collection == id);
+            (!seals.is_empty()).then(|| encode_seals(&seals).into())
+        }
+        TAG_SIGNED => {
+            let mut all = signed::decode_signed(&mut reader)?;
+            all.retain(|(collection, _)| *collection == id);
+            (!all.is_empty()).then(|| signed::encode_signed(&all).into())
+        }
+        // Reserved collections neither move nor take part in transactions.
+        tag if tag == TAG_ANSWERS || prepared::is_tag(tag) => None,
+        tag => return Err(malformed(&format!("unknown entry kind {tag}"))),
+    })
+}
+
+/// Decodes the payload of a log frame. `txn` is the transaction id in the frame.
+pub fn decode(payload: Bytes, txn: Option<[u8; 16]>) -> Result<Entry> {
+    let mut reader = Reader { bytes: &payload, at: 0 };
+    let entry = match reader.get()? {
+        TAG_BATCH | TAG_ERASING => Entry::Batch(decode_batch(payload.clone(), txn)?),
+        TAG_SEAL => Entry::Seals(seal::decode_seals(&mut reader)?),
+        TAG_SIGNED => Entry::Signed(signed::decode_signed(&mut reader)?),
+        TAG_ANSWERS => Entry::Answers(reader.get()?),
+        tag if prepared::is_tag(tag) => Entry::TwoPhase(Step::decode(payload.clone())?),
+        tag => return Err(malformed(&format!("unknown entry kind {tag}"))),
+    };
+    Ok(entry)
+}
+
+pub(in crate::shard) fn unknown(id: CollectionId) -> Error {
+    Error::new(Code::Corrupt, format!("a log entry refers to unknown collection {id}"))
+}
+
+/// Whether a log entry orders that documents are erased. Earlier entries may contain these documents.
+pub(crate) fn orders_erasure(payload: &Bytes, system: CollectionId) -> Result<bool> {
+    if is_erasing(payload) {
+        return Ok(true);
+    }
+    // Other entries are not decoded, because the log has many of them.
+    if first_collection(payload) != Some(system) {
+        return Ok(false);
+    }
+    let batch = decode_batch(payload.clone(), None)?;
+    let records = batch.parts.iter().filter(|part| part.collection == system);
+    for slot in records.flat_map(|part| &part.slots) {
+        if slot.key(payload).is_some_and(Descriptor::is_key) {
+            let body = Document::from_canonical(slot.body_bytes(payload))?;
+            if Descriptor::from_document(&body)?.status.is_emptied() {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
+}

@@ -1,0 +1,143 @@
+//! The encoder of a batch. It appends records to the payload of the batch and notes their positions.
+
+use std::sync::Arc;
+
+use super::batch::Part;
+use super::proposal::Proposal;
+use super::record::{NewRecord, RECORD_HEAD_BYTES};
+use super::{TAG_BATCH, TAG_ERASING};
+use crate::collection::CollectionId;
+use crate::proof::{Hash, LeafKind};
+use crate::shard::epoch::Permit;
+use crate::shard::index::RecordKeys;
+use crate::shard::open_collection::OpenCollection;
+
+/// Bytes before the first part.
+pub(super) const BATCH_HEAD_BYTES: usize = 11;
+
+/// The authenticated principal that writes. `None` if clients are not authenticated.
+pub type Actor = Option<Arc<str>>;
+
+/// Builds a batch. It encodes the records on the writer's thread, so that the committer only has to fill in sequence
+/// numbers and time.
+#[derive(Debug)]
+pub struct BatchBuilder {
+    permit: Permit,
+    payload: Vec<u8>,
+    parts: Vec<Part>,
+    txn: Option<[u8; 16]>,
+    actor: Actor,
+    /// Whether the part begun last belongs to a collection with personal keys.
+    has_personal_keys: bool,
+}
+
+impl BatchBuilder {
+    /// Creates an empty batch. The caller must have obtained `permit` before it read the state that the records depend
+    /// on.
+    pub fn new(permit: Permit, txn: Option<[u8; 16]>) -> Self {
+        let mut payload = Vec::with_capacity(512);
+        payload.resize(BATCH_HEAD_BYTES, 0);
+        payload[0] = TAG_BATCH;
+        let parts = Vec::with_capacity(1);
+        BatchBuilder { permit, payload, parts, txn, actor: None, has_personal_keys: false }
+    }
+
+    /// Sets the principal that the records name as their writer.
+    pub fn by(self, actor: Actor) -> Self {
+        BatchBuilder { actor, ..self }
+    }
+
+    /// Begins the records of the collection of `collection`. Call this at most once per collection.
+    pub fn part_of(&mut self, collection: &OpenCollection) {
+        self.part(collection.id);
+        self.has_personal_keys = collection.has_personal_keys;
+    }
+
+    /// Begins the leaves of `collection`. If it has personal keys, the leaves must not have one: use
+    /// [`BatchBuilder::part_of`] for records.
+    pub fn part(&mut self, collection: CollectionId) {
+        self.has_personal_keys = false;
+        let head_offset = self.payload.len();
+        self.payload.extend_from_slice(&collection.0);
+        self.payload.extend_from_slice(&[0; 12]);
+        let slots = Vec::new();
+        let index_keys = Vec::new();
+        self.parts.push(Part { collection, first_seq: 0, slots, index_keys, head_offset });
+    }
+
+    /// Reserves memory for `records` records with `bytes` bytes of keys and bodies, in the part begun last.
+    pub fn expect(&mut self, records: usize, bytes: usize) {
+        self.payload.reserve(bytes + records * RECORD_HEAD_BYTES);
+        self.parts.last_mut().expect("a part was begun").slots.reserve_exact(records);
+    }
+
+    /// Adds a record to the part begun last.
+    pub fn record(&mut self, record: &NewRecord<'_>) {
+        if record.kind == LeafKind::Erasure {
+            self.payload[0] = TAG_ERASING;
+        }
+        let slot = record.encode(self.actor.as_deref(), self.has_personal_keys, &mut self.payload);
+        self.parts.last_mut().expect("a part was begun").slots.push(slot);
+    }
+
+    /// Adds a record whose body contains its key, regardless of the setting of the part.
+    pub(in crate::shard) fn record_with_key_in_body(&mut self, record: &NewRecord<'_>) {
+        let slot = record.encode(self.actor.as_deref(), true, &mut self.payload);
+        self.parts.last_mut().expect("a part was begun").slots.push(slot);
+    }
+
+    /// Adds a record of which only the commitment is left. Its body must have the length of the erased one.
+    pub(in crate::shard) fn erased_record(&mut self, record: &NewRecord<'_>, commitment: &Hash) {
+        let slot = record.encode_erased(commitment, &mut self.payload);
+        self.parts.last_mut().expect("a part was begun").slots.push(slot);
+    }
+
+    /// Attaches the index keys of the record added last, so that they need not be computed again when it is applied.
+    pub fn index_keys(&mut self, keys: RecordKeys) {
+        let part = self.parts.last_mut().expect("a part was begun");
+        let before = part.slots.len().checked_sub(1).expect("a record was added");
+        part.index_keys.resize(before, None);
+        part.index_keys.push(Some(keys));
+    }
+
+    /// Sets the permit. The caller must have obtained it before it read the state that the records depend on.
+    pub fn permitted(self, permit: Permit) -> Self {
+        BatchBuilder { permit, ..self }
+    }
+
+    /// Returns the key and the document of each record, in the order in which they were added.
+    pub fn contents(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let slots = self.parts.iter().flat_map(|part| &part.slots);
+        slots.map(move |slot| {
+            (slot.key(&self.payload).unwrap_or_default(), slot.document(&self.payload))
+        })
+    }
+
+    /// Frees the memory that was reserved for further records, if it is more than a quarter.
+    pub fn shrink(&mut self) {
+        if self.payload.len() < self.payload.capacity() / 4 * 3 {
+            self.payload.shrink_to_fit();
+        }
+        for part in &mut self.parts {
+            if part.slots.len() < part.slots.capacity() / 4 * 3 {
+                part.slots.shrink_to_fit();
+            }
+        }
+    }
+
+    /// Returns the number of bytes encoded so far.
+    pub fn bytes(&self) -> usize {
+        self.payload.len()
+    }
+
+    /// Returns the number of records added so far.
+    pub fn records(&self) -> usize {
+        self.parts.iter().map(|part| part.slots.len()).sum()
+    }
+
+    /// Returns the batch, without sequence numbers and time.
+    pub fn finish(self) -> Proposal {
+        let BatchBuilder { permit, payload, parts, txn, .. } = self;
+        Proposal::new(permit, payload, parts, txn)
+    }
+}

@@ -1,0 +1,129 @@
+//! An evaluated batch that is not logged yet. The committer checks its permit and its request id, and fills in the time
+//! and the sequence numbers.
+
+use bytes::Bytes;
+
+use super::batch::{Batch, Part};
+use crate::collection::CollectionId;
+use crate::shard::entry::requests::Mark;
+use crate::shard::epoch::Permit;
+
+/// Offset of the batch's time in the payload.
+const TIME_OFFSET: usize = 1;
+/// Offset of the number of parts.
+const PARTS_OFFSET: usize = 9;
+
+/// An evaluated batch without sequence numbers and time. The committer fills them in.
+#[derive(Debug)]
+pub struct Proposal {
+    permit: Permit,
+    payload: Vec<u8>,
+    parts: Vec<Part>,
+    txn: Option<[u8; 16]>,
+    request: Option<Mark>,
+    /// Batches that are committed directly after this one.
+    successors: Vec<Proposal>,
+}
+
+impl Proposal {
+    /// Creates a proposal without a request id and without successors.
+    pub(super) fn new(
+        permit: Permit,
+        payload: Vec<u8>,
+        parts: Vec<Part>,
+        txn: Option<[u8; 16]>,
+    ) -> Self {
+        Proposal { permit, payload, parts, txn, request: None, successors: Vec::new() }
+    }
+
+    /// Returns the permit under which the batch was evaluated.
+    pub fn permit(&self) -> Permit {
+        self.permit
+    }
+
+    /// Returns the collections written to, with the number of records in each.
+    pub fn parts(&self) -> impl Iterator<Item = (CollectionId, usize)> + '_ {
+        self.parts.iter().map(|part| (part.collection, part.slots.len()))
+    }
+
+    /// Returns the numbers of records of this batch and its successors, in the order of
+    /// [`Committed::first_seqs`](crate::shard::commit::committer::Committed::first_seqs).
+    pub fn counts(&self) -> Vec<u64> {
+        let all = std::iter::once(self).chain(&self.successors).flat_map(Proposal::parts);
+        all.map(|(_, records)| records as u64).collect()
+    }
+
+    /// Returns the number of encoded bytes, including those of the successors.
+    pub fn bytes(&self) -> usize {
+        self.payload.len() + self.successors.iter().map(Proposal::bytes).sum::<usize>()
+    }
+
+    /// Adds a batch that is committed directly after this one and its other successors. Each of them is a log entry of
+    /// its own, but they are written and synced together. So if the commit fails, none of them is committed.
+    ///
+    /// Only the permit and the request id of the first batch are checked. All must have the same permit, and the
+    /// successors must have no request id.
+    pub fn then(mut self, next: Proposal) -> Self {
+        assert_eq!(self.permit, next.permit, "batches of different epochs are committed together");
+        assert!(next.request.is_none(), "the request id of a successor would not be checked");
+        self.successors.push(next);
+        self
+    }
+
+    /// Takes the batches that follow this one.
+    pub fn take_successors(&mut self) -> Vec<Proposal> {
+        std::mem::take(&mut self.successors)
+    }
+
+    /// Returns the transaction id.
+    pub fn txn(&self) -> Option<[u8; 16]> {
+        self.txn
+    }
+
+    /// Attaches the request id, so that a repeated request gets this result.
+    pub fn named(self, request: Option<Mark>) -> Self {
+        Proposal { request, ..self }
+    }
+
+    /// Returns the request id.
+    pub fn request(&self) -> Option<Mark> {
+        self.request
+    }
+
+    /// Fills in the time and the first sequence number of each part. `first_seqs` has the order of the parts.
+    pub fn number(mut self, time_us: i64, first_seqs: &[u64]) -> Batch {
+        let payload = &mut self.payload;
+        payload[TIME_OFFSET..TIME_OFFSET + 8].copy_from_slice(&time_us.to_le_bytes());
+        let count = (self.parts.len() as u16).to_le_bytes();
+        payload[PARTS_OFFSET..PARTS_OFFSET + 2].copy_from_slice(&count);
+        for (part, first_seq) in self.parts.iter_mut().zip(first_seqs) {
+            part.first_seq = *first_seq;
+            for slot in &part.slots {
+                slot.resolve_own_seq(payload, *first_seq);
+            }
+            let at = part.head_offset + 16;
+            payload[at..at + 8].copy_from_slice(&first_seq.to_le_bytes());
+            payload[at + 8..at + 12].copy_from_slice(&(part.slots.len() as u32).to_le_bytes());
+        }
+        Batch { time_us, txn: self.txn, parts: self.parts, payload: Bytes::from(self.payload) }
+    }
+
+    /// Returns the batch for a Prepare. The record counts are filled in. Time and sequence numbers stay empty until the
+    /// transaction commits (see [`Proposal::of_staged`]).
+    pub fn stage(mut self) -> (Vec<u8>, Vec<Part>) {
+        let count = (self.parts.len() as u16).to_le_bytes();
+        self.payload[PARTS_OFFSET..PARTS_OFFSET + 2].copy_from_slice(&count);
+        for part in &self.parts {
+            let at = part.head_offset + 16 + 8;
+            let count = (part.slots.len() as u32).to_le_bytes();
+            self.payload[at..at + 4].copy_from_slice(&count);
+        }
+        (self.payload, self.parts)
+    }
+
+    /// Creates a proposal from staged records when their transaction commits.
+    pub fn of_staged(staged: &[u8], parts: &[Part], txn: [u8; 16]) -> Self {
+        // The write permit was checked when the records were prepared.
+        Proposal::new(Permit::to_read(), staged.to_vec(), parts.to_vec(), Some(txn))
+    }
+}

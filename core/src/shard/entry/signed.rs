@@ -1,0 +1,58 @@
+//! Signed checkpoints in the log. Before a checkpoint is signed, its size and root are logged and synced. So no crash,
+//! restart or other replica can lead to a second signature for a smaller tree, or for another root with the same size.
+//! Restart points contain the last signed checkpoint of each collection.
+//!
+//! Entry: `7, count u16`, then per checkpoint `collection 16, size u64, root 32`, little-endian.
+
+use std::fmt::Debug;
+
+use crate::collection::CollectionId;
+use crate::disk::fields::{Field, Short, fields};
+use crate::error::Result;
+use crate::proof::Hash;
+use crate::shard::entry::{Reader, TAG_SIGNED};
+
+/// The last checkpoint of a collection that was signed or is about to be signed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Signed {
+    /// Number of leaves.
+    pub size: u64,
+    /// Merkle root over these leaves.
+    pub root: Hash,
+}
+fields!(Signed { size, root });
+
+/// Maximum number of checkpoints in one entry. The entry stores their number in 16 bits.
+pub const SIGNED_OF_ENTRY_MAX: usize = 10_000;
+
+/// Encodes an entry.
+pub fn encode_signed(all: &[(CollectionId, Signed)]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(3 + all.len() * 56);
+    (TAG_SIGNED, Short(all.to_vec())).put(&mut out);
+    out
+}
+
+/// Decodes an entry after its first byte.
+pub(in crate::shard) fn decode_signed(
+    reader: &mut Reader<'_>,
+) -> Result<Vec<(CollectionId, Signed)>> {
+    let Short(all) = reader.get()?;
+    reader.end()?;
+    Ok(all)
+}
+
+impl Signed {
+    /// Whether `next` may be signed after this checkpoint.
+    pub(in crate::shard) fn admits(&self, next: &Signed) -> bool {
+        next.size > self.size || next == self
+    }
+}
+
+/// A signed checkpoint.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SignedNote {
+    /// Size and root of the tree.
+    pub signed: Signed,
+    /// The signed note as text.
+    pub text: String,
+}

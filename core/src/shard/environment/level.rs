@@ -1,0 +1,225 @@
+//! What the nodes of a cluster can read. A node writes something new only when all nodes can read it, so a rolling upgrade stops
+//! none of them.
+//!
+//! Each program has a level. When all nodes have answered with a higher one, the leader of group 0 records it in the system
+//! collection as the level of the cluster. From then on, the nodes refuse programs with a lower one.
+//!
+//! To write something new, add a level at the end of the list. Then ask [`Levels::all_read`] in background work, or
+//! [`Levels::check_all_read`] in a call of a user.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::document::Document;
+use crate::error::{Code, Error, Result};
+use crate::host::sync::Mutex;
+use crate::host::sync::atomic::{AtomicU64, Ordering};
+use crate::shard::member::Identity;
+use crate::text::hex;
+
+macro_rules! levels {
+    ($($name:ident: $adds:literal,)*) => {
+        /// The entries, leaves and shared files that a program can read. Each level includes the earlier ones. Its position in
+        /// the list is its number in records and messages.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Level { $(#[doc = $adds] $name,)* }
+
+        /// All levels, each with what it adds, in the words of `cluster status`.
+        const LEVELS: &[(Level, &str)] = &[$((Level::$name, $adds),)*];
+    };
+}
+
+levels! {
+    Records: "records, schemas and indexes",
+    Archives: "erasures, expiry, columns, word indexes, provable collections, new groups, and moves to the archive",
+    OwnedArchives: "records of removals from the archive, new keys for its objects, and their copies in backups",
+    Queries: "legal holds with $regex or $cidr, the wider protection of holds, and the setting time_field",
+    Imports: "what collections remember about imports",
+    Followers: "collections that only their follower writes",
+}
+
+impl Level {
+    /// The level of this program.
+    pub const OWN: Level = LEVELS[LEVELS.len() - 1].0;
+    /// The highest level of a program that does not state its level.
+    const UNSTATED_MAX: Level = Level::Archives;
+
+    /// The number in records and messages. Those of later programs can be higher than all that this one knows.
+    pub const fn number(self) -> u64 {
+        self as u64
+    }
+}
+
+/// The record with the level of a cluster. Earlier programs ignore its key.
+#[derive(Serialize, Deserialize)]
+pub(in crate::shard) struct Recorded {
+    pub(in crate::shard) level: u64,
+}
+
+/// The key of this record. It has the part of the cluster's id that a recovery keeps. A restored backup has the record of its
+/// original, which says nothing about the nodes of a new cluster.
+pub(crate) fn key_of(cluster: [u8; 16]) -> String {
+    format!("level/{}", hex(&Identity { group: cluster, node: 0 }.shown()[..4]))
+}
+
+/// The level of a cluster and those of its nodes, as one node knows them. All its groups share this.
+#[derive(Debug, Default)]
+pub struct Levels {
+    /// The key of the record. `None` outside a cluster.
+    pub(in crate::shard) key: Option<String>,
+    /// The level in the record.
+    recorded: AtomicU64,
+    nodes: Mutex<Nodes>,
+}
+
+#[derive(Debug, Default)]
+struct Nodes {
+    /// The nodes that were asked last. Empty before the first round.
+    members: BTreeSet<u64>,
+    /// The last known level of each node.
+    known: BTreeMap<u64, u64>,
+}
+
+impl Nodes {
+    /// Names the `members` that run a program below `level`, and those whose program is unknown.
+    fn below(&self, level: Level, members: &BTreeSet<u64>) -> Vec<String> {
+        let name = |node: &u64| match self.known.get(node) {
+            Some(known) if *known >= level.number() => None,
+            Some(_) => Some(format!("node {node} runs an earlier version")),
+            None => Some(format!("node {node} has not reported its version")),
+        };
+        members.iter().filter_map(name).collect()
+    }
+}
+
+impl Levels {
+    /// The levels for a node of `cluster`, or for a database outside a cluster.
+    pub fn of(cluster: Option<[u8; 16]>) -> Self {
+        Levels { key: cluster.map(key_of), ..Levels::default() }
+    }
+
+    /// The number of the level in the record.
+    pub(crate) fn recorded(&self) -> u64 {
+        self.recorded.load(Ordering::Acquire)
+    }
+
+    /// Whether `key` is that of the record with the level.
+    pub(in crate::shard) fn is_key(&self, key: &[u8]) -> bool {
+        self.key.as_ref().is_some_and(|own| own.as_bytes() == key)
+    }
+
+    /// Whether all nodes can read what belongs to `level`. This sends no request.
+    pub fn all_read(&self, level: Level) -> bool {
+        if self.key.is_none() || self.recorded() >= level.number() {
+            return true;
+        }
+        // A leader that does not state its level records none. So for these levels, the answers of the nodes are enough.
+        let nodes = self.nodes.lock();
+        level <= Level::UNSTATED_MAX
+            && !nodes.members.is_empty()
+            && nodes.below(level, &nodes.members).is_empty()
+    }
+
+    /// Refuses a program that cannot read what the cluster writes. `stated` is the level in its request, or 0. `node` is its
+    /// number, unless it is about to join.
+    pub fn admit(&self, node: Option<u64>, stated: u64) -> Result<()> {
+        let at_most = if stated == 0 { Level::UNSTATED_MAX.number() } else { stated };
+        let is_refused = at_most < self.recorded();
+        if let Some(node) = node {
+            let known = &mut self.nodes.lock().known;
+            if stated > 0 || is_refused || known.get(&node) > Some(&at_most) {
+                known.insert(node, at_most);
+            }
+        }
+        if is_refused { Err(refusal(node)) } else { Ok(()) }
+    }
+
+    /// Messages for operators about those of `members` that are refused, or for which an upgrade waits.
+    pub fn problems(&self, members: &BTreeSet<u64>) -> Vec<String> {
+        let nodes = self.nodes.lock();
+        let recorded = self.recorded();
+        let is_refused = |node: &&u64| nodes.known.get(node).is_some_and(|known| *known < recorded);
+        let refused = members.iter().filter(is_refused);
+        let mut problems: Vec<String> =
+            refused.map(|node| refusal(Some(*node)).detail().to_owned()).collect();
+        let late =
+            if nodes.members.is_empty() { Vec::new() } else { nodes.below(Level::OWN, members) };
+        drop(nodes);
+        let waiting = LEVELS[1..].iter().filter(|(level, _)| !self.all_read(*level));
+        let waiting: Vec<&str> = waiting.map(|(_, adds)| *adds).collect();
+        if !waiting.is_empty() && !late.is_empty() {
+            problems.push(format!(
+                "the upgrade is not complete, because {}: upgrade each of these nodes, or remove it if it is lost. Until \
+                 then, these wait: {}",
+                late.join(", "),
+                waiting.join("; ")
+            ));
+        }
+        problems
+    }
+
+    /// Fails with `precondition_failed` unless all nodes can read `level`, to which `feature` belongs.
+    pub fn check_all_read(&self, level: Level, feature: &str) -> Result<()> {
+        if self.all_read(level) {
+            return Ok(());
+        }
+        let nodes = self.nodes.lock();
+        Err(not_upgraded(feature, &nodes.below(level, &nodes.members)))
+    }
+
+    /// [`Levels::check_all_read`] without the nodes that have never answered. A recovery cannot wait for them.
+    pub fn check_remaining_read(&self, level: Level, feature: &str) -> Result<()> {
+        let nodes = self.nodes.lock();
+        let remaining = nodes.members.iter().copied().filter(|node| nodes.known.contains_key(node));
+        let late = nodes.below(level, &remaining.collect());
+        drop(nodes);
+        if late.is_empty() || self.all_read(level) {
+            return Ok(());
+        }
+        Err(not_upgraded(feature, &late))
+    }
+
+    /// Notes the level with which each member has just answered, including this node. `None` means no answer.
+    pub fn note_answers(&self, answers: &BTreeMap<u64, Option<u64>>) {
+        let mut nodes = self.nodes.lock();
+        nodes.members = answers.keys().copied().collect();
+        nodes.known.extend(answers.iter().filter_map(|(node, level)| Some((*node, (*level)?))));
+    }
+
+    /// Applies the record with the level. Fails if this program is below it, unless it only reads the folder.
+    pub(in crate::shard) fn apply(&self, body: &Document, is_read_only: bool) -> Result<()> {
+        let Recorded { level } = body.deserialize()?;
+        self.recorded.fetch_max(level, Ordering::AcqRel);
+        match is_read_only {
+            true => Ok(()),
+            false => self.admit(None, Level::OWN.number()).map_err(|error| {
+                error.reworded(
+                    "the cluster of this node was upgraded, and this version cannot read what it writes: start the node \
+                     with the version of the others",
+                )
+            }),
+        }
+    }
+}
+
+fn refusal(node: Option<u64>) -> Error {
+    let node = node.map_or("the new node".to_owned(), |node| format!("node {node}"));
+    let detail = format!(
+        "{node} is refused, because it runs an earlier version than the cluster, and cannot read what the other nodes write: \
+         start it with their version"
+    );
+    Error::new(Code::Unsupported, detail)
+}
+
+/// The error for a `feature` that the `late` nodes cannot read.
+fn not_upgraded(feature: &str, late: &[String]) -> Error {
+    let cause = match late {
+        [] => "the cluster has not confirmed this yet. Try again in a moment".to_owned(),
+        _ => {
+            format!("{}. Upgrade each of these nodes, or remove it if it is lost", late.join(", "))
+        }
+    };
+    let detail = format!("{feature} needs the newer version on all nodes, but {cause}");
+    Error::new(Code::PreconditionFailed, detail)
+}

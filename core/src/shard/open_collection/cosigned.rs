@@ -1,0 +1,127 @@
+//! The file with the last checkpoint of a collection that witnesses have cosigned.
+//!
+//! It is not the file of the last signed checkpoint, which is replaced before the witnesses have answered. A power loss
+//! can bring its earlier content back, and witnesses then sign the same checkpoint again. A damaged file counts as missing
+//! while the database is in use, and `verify` reports it.
+//!
+//! File: the line `blockdb-cosigned 1 CRC`, then the signed note. CRC is the CRC-32C of the note in eight hexadecimal
+//! digits.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::disk::Access;
+use crate::disk::damage::unless_corrupt;
+use crate::disk::found::{found, read_found};
+use crate::disk::replace::{Replacement, Synced};
+use crate::error::{Error, Result, Storage};
+use crate::host::sync::Mutex;
+use crate::host::sync::atomic::{AtomicBool, Ordering};
+use crate::limits::NOTE_BYTES_MAX;
+use crate::proof::{Checkpoint, Note};
+use crate::shard::entry::signed::{Signed, SignedNote};
+use crate::shard::environment::Environment;
+
+/// The name of the file in the collection's folder.
+const NAME: &str = "cosigned";
+/// The first line begins with this.
+const MARK: &str = "blockdb-cosigned 1 ";
+/// The length of the first line with its newline.
+const HEAD_BYTES: usize = MARK.len() + 9;
+
+/// The last cosigned checkpoint of a collection.
+#[derive(Debug, Default)]
+pub struct Cosigned {
+    /// Caches the file. The lock is held while the file is read or replaced.
+    known: Mutex<Known>,
+    /// Whether a power loss can bring the earlier file back.
+    is_unsynced: AtomicBool,
+}
+
+/// The content of the file, as far as it was read.
+#[derive(Debug, Default)]
+enum Known {
+    #[default]
+    Unread,
+    Read(Option<Arc<SignedNote>>),
+}
+
+impl Cosigned {
+    /// Returns the checkpoint in the folder `dir` of the collection, if there is one.
+    pub fn note(&self, env: &Environment, dir: &Path) -> Result<Option<Arc<SignedNote>>> {
+        current(&mut self.known.lock(), env, dir)
+    }
+
+    /// Replaces the checkpoint by the result of `choose`, unless that is `None`. `choose` gets the current one. Returns
+    /// whether it was replaced; then the next restart point has to sync the file.
+    pub fn replace(
+        &self,
+        env: &Environment,
+        dir: &Path,
+        choose: impl FnOnce(Option<&SignedNote>) -> Result<Option<SignedNote>>,
+    ) -> Result<bool> {
+        let mut known = self.known.lock();
+        let before = current(&mut known, env, dir)?;
+        let Some(next) = choose(before.as_deref())? else { return Ok(false) };
+        write(env, &path(dir), &next.text)?;
+        self.is_unsynced.store(true, Ordering::Release);
+        *known = Known::Read(Some(Arc::new(next)));
+        Ok(true)
+    }
+
+    /// Makes the file durable, if it is not yet.
+    pub(in crate::shard) fn sync(&self, env: &Environment, dir: &Path) -> Result<()> {
+        if !self.is_unsynced.swap(false, Ordering::AcqRel) {
+            return Ok(());
+        }
+        let path = path(dir);
+        let vfs = &*env.host.vfs;
+        let Some(file) = found(vfs.open(&path, Access::ReadWrite)).during("open", &path)? else {
+            return Ok(());
+        };
+        file.sync_data().and_then(|()| vfs.sync_dir(dir)).during("sync", &path)
+    }
+}
+
+/// The path of the file in the folder `dir` of a collection.
+pub fn path(dir: &Path) -> PathBuf {
+    dir.join(NAME)
+}
+
+/// Reads and checks the file. Returns `None` if it does not exist, and `corrupt` if it is damaged.
+pub fn read(env: &Environment, dir: &Path) -> Result<Option<SignedNote>> {
+    let path = path(dir);
+    let bytes = read_found(&*env.host.vfs, &path, HEAD_BYTES + NOTE_BYTES_MAX + 1)?;
+    let Some(bytes) = bytes else { return Ok(None) };
+    let damaged = |what: &str| Error::corrupt(&path, 0, what);
+    let text = String::from_utf8(bytes).map_err(|_| damaged("it is not text"))?;
+    let note = text.get(HEAD_BYTES..).filter(|note| text.starts_with(&head(note)));
+    let note = note.ok_or_else(|| damaged("the checksum of the cosigned checkpoint is wrong"))?;
+    let checkpoint = Note::parse(note).and_then(|note| Checkpoint::parse_text(note.text()));
+    let checkpoint = checkpoint.map_err(|error| damaged(error.detail()))?;
+    let signed = Signed { size: checkpoint.size, root: checkpoint.root };
+    Ok(Some(SignedNote { signed, text: note.to_owned() }))
+}
+
+/// The first line of a file with this note.
+fn head(note: &str) -> String {
+    format!("{MARK}{:08x}\n", crc32c::crc32c(note.as_bytes()))
+}
+
+/// Returns the content of the file. It is read once, unless another process writes it.
+fn current(known: &mut Known, env: &Environment, dir: &Path) -> Result<Option<Arc<SignedNote>>> {
+    if let Known::Read(note) = known
+        && !env.read_only
+    {
+        return Ok(note.clone());
+    }
+    let note = unless_corrupt(read(env, dir))?.flatten().map(Arc::new);
+    *known = Known::Read(note.clone());
+    Ok(note)
+}
+
+/// Replaces the file atomically. The content is synced first, because `verify` would take a torn file for damage.
+fn write(env: &Environment, path: &Path, note: &str) -> Result<()> {
+    let text = head(note) + note;
+    Replacement::of(path).synced(Synced::Content).write(&*env.host.vfs, text.as_bytes())
+}

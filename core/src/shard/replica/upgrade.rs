@@ -1,0 +1,41 @@
+//! Records the feature level of a cluster in its system collection, and raises it after a rolling upgrade.
+
+use std::collections::BTreeMap;
+
+use crate::document::Document;
+use crate::error::Result;
+use crate::ledger::Slot;
+use crate::shard::Shard;
+use crate::shard::commit::acts::Act;
+use crate::shard::environment::level::{Level, Levels, Recorded, key_of};
+
+impl Levels {
+    /// Raises the level of the cluster to the lowest of these `answers`, if all members have answered and this node leads
+    /// group 0. Earlier answers do not count, because a stopped node may return with another program.
+    pub fn raise(&self, shard: &Shard, answers: &BTreeMap<u64, Option<u64>>) -> Result<()> {
+        let (Some(key), Some(&Some(level))) = (&self.key, answers.values().min()) else {
+            return Ok(());
+        };
+        if level <= self.recorded() || !shard.leads() {
+            return Ok(());
+        }
+        Act::begin(shard)?.record_system(key, &Document::from_serialize(&Recorded { level })?)
+    }
+
+    /// Records the level of this program for a `cluster` that is about to be founded with this database.
+    pub fn record_first(shard: &Shard, cluster: [u8; 16]) -> Result<()> {
+        let body = Document::from_serialize(&Recorded { level: Level::OWN.number() })?;
+        Act::begin(shard)?.record_system(&key_of(cluster), &body)
+    }
+
+    /// Reads the level from the system collection while the database is opened.
+    pub fn load(&self, shard: &Shard) -> Result<()> {
+        let (Some(key), state) = (&self.key, shard.snapshot()) else { return Ok(()) };
+        match state.collections[&state.system].get(key.as_bytes(), None)?.map(|leaf| leaf.slot) {
+            Some(Slot::Live { body, .. }) => {
+                self.apply(&Document::from_canonical(body)?, shard.env.read_only)
+            }
+            _ => Ok(()),
+        }
+    }
+}

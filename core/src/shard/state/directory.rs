@@ -1,0 +1,418 @@
+//! The directory of a cluster with several groups: which nodes have replicas of each group, and which group has each
+//! collection.
+//!
+//! It consists of records in the system collection of group 0, whose keys begin with `groups/`. Applying such a record changes
+//! the directory in the published state. So each node finds a collection without reading a file.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use crate::collection::name::is_reserved;
+use crate::collection::{CollectionId, Descriptor, SYSTEM_NAME};
+use crate::document::Document;
+use crate::error::{Code, Error, Result};
+use crate::ledger::{Ledger, Slot};
+use crate::shard::state::ShardState;
+
+pub(in crate::shard) const PREFIX: &str = "groups/";
+
+/// The id of a replica in its Raft group. The lower 32 bits are the number of its node. The upper ones count the replicas that
+/// the group had before, because a replica that has left has lost its vote, and its id must not be used again.
+pub type ReplicaId = u64;
+
+/// Returns the number of the node that has a replica.
+pub fn node_of(replica: ReplicaId) -> u64 {
+    replica & u64::from(u32::MAX)
+}
+
+/// A group other than group 0.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Group {
+    /// How many replicas it should have.
+    pub wanted: u32,
+    /// The replicas that should vote.
+    pub replicas: Vec<ReplicaId>,
+    /// The replicas that are removed as soon as all others vote.
+    pub leaving: Vec<ReplicaId>,
+    /// The number of ids that were assigned so far.
+    pub assigned: u32,
+    /// Whether its first replica has become a leader. Until then it has no others, and no collections.
+    pub is_founded: bool,
+    /// Whether it belongs to the cluster of which this database is a restored backup. Its number is not used again.
+    pub is_retired: bool,
+    /// The region in which it should have its leader.
+    pub lead_in: Option<String>,
+    /// Replaces the setting `cluster.election_ms` for this group.
+    pub election_ms: Option<u32>,
+    /// Its last recovery. Earlier versions refuse a record with this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recovery: Option<Recovery>,
+    /// Whether it waits for its recovery, after that of group 0. It has no replicas then, but the nodes keep their folders of it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_waiting: bool,
+    /// The backup from which it is still to be restored. Earlier versions refuse a record with this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restore: Option<Awaited>,
+}
+
+/// The backup of a group in a restored cluster (`sharding/whole/restoring.rs`).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Awaited {
+    /// The address of the bucket.
+    pub backup: String,
+    /// The number that the group has in the backup.
+    pub group: u32,
+    /// The time of the state from which group 0 was restored, in microseconds since the epoch.
+    pub time_us: i64,
+    /// The hash of the ends of all logs in this state, in hexadecimal digits.
+    pub sha256: String,
+    /// How many nodes must run before one of them gets the group.
+    pub nodes: u32,
+    /// Whether the restore was given a file of erasures.
+    pub has_erasures: bool,
+}
+
+/// How a group has continued after the loss of its majority (`sharding/recovery`).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Recovery {
+    /// The node of the replica that has continued.
+    pub node: u64,
+    /// The time until which all writes were kept, in RFC 3339. `None` if none were.
+    pub kept_until: Option<String>,
+    /// The replica whose data was kept. `None` if the group has begun again without collections.
+    pub from: Option<ReplicaId>,
+    /// The replica that has continued.
+    pub to: ReplicaId,
+    /// The term of the last entry that was kept.
+    pub term: u64,
+    /// The index of this entry.
+    pub entry: u64,
+    /// The number of the new logs of its collections.
+    pub incarnation: u64,
+    /// Whether it was given a file of erasures.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_erasures: bool,
+    /// Whether the group and the directory agree about its collections again.
+    pub is_done: bool,
+}
+
+impl Group {
+    /// Whether it waits for its recovery, or this has begun and not ended.
+    pub fn is_recovering(&self) -> bool {
+        self.is_waiting || self.recovery.as_ref().is_some_and(|recovery| !recovery.is_done)
+    }
+
+    /// The backup for which it waits. A recovery ends the wait, because its directory may be too old to know that the group was
+    /// restored.
+    pub fn awaited(&self) -> Option<&Awaited> {
+        self.restore.as_ref().filter(|_| self.recovery.is_none() && !self.is_waiting)
+    }
+
+    /// Adds a replica on `node`.
+    pub fn add_replica(&mut self, node: u64) {
+        let count = if crate::host::bugs::bug!("reuse_replica_id") { 0 } else { self.assigned };
+        self.replicas.push(u64::from(count) << 32 | node);
+        self.assigned += 1;
+    }
+
+    /// Marks the replica on `node` as leaving.
+    pub fn remove_replica(&mut self, node: u64) {
+        self.leaving.extend(self.replicas.extract_if(.., |id| node_of(*id) == node));
+    }
+
+    /// All replicas, including those that leave.
+    pub fn all(&self) -> impl Iterator<Item = ReplicaId> + '_ {
+        self.replicas.iter().chain(&self.leaving).copied()
+    }
+
+    /// The replica on `node`, which may be leaving.
+    pub fn replica_on(&self, node: u64) -> Option<ReplicaId> {
+        self.all().find(|id| node_of(*id) == node)
+    }
+
+    /// Whether a replica has left for good. An id that this state of the group does not know yet has not.
+    pub fn has_removed(&self, replica: ReplicaId) -> bool {
+        replica >> 32 < u64::from(self.assigned) && self.all().all(|id| id != replica)
+    }
+}
+
+/// The place of a collection that has moved at least once.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Placement {
+    /// The id of the collection.
+    #[serde(with = "id_as_text")]
+    pub id: CollectionId,
+    /// The number of its log among the logs with this name. The next collection with the name gets a higher one.
+    pub incarnation: u64,
+    /// Whether its keys are personal. The audit log must not contain such keys.
+    pub has_personal_keys: bool,
+    /// Its group. 0 after it was dropped, because new collections begin there.
+    pub group: u32,
+    /// Grows with each revision of this record. Groups refuse steps of a move that have a lower one than they know.
+    pub stamp: u64,
+    /// The move that is under way.
+    #[serde(default)]
+    pub moving: Option<Move>,
+    /// Why the last move was given up.
+    #[serde(default)]
+    pub failure: Option<String>,
+}
+
+impl Placement {
+    /// Whether the collection stays in its group. An earlier one may still have its files.
+    pub fn is_settled(&self) -> bool {
+        self.moving.is_none_or(|it| it.phase == Phase::Cleaning)
+    }
+
+    /// Whether it is not known at the moment which of two groups has the collection.
+    pub fn is_switching(&self) -> bool {
+        self.moving.is_some_and(|it| matches!(it.phase, Phase::Switching | Phase::Cancelling))
+    }
+}
+
+/// The move of a collection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Move {
+    /// The source.
+    pub from: u32,
+    /// The target.
+    pub to: u32,
+    /// How far it has come.
+    pub phase: Phase,
+}
+
+/// The phases of a move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Phase {
+    /// The target copies blocks while the source accepts writes.
+    Copying,
+    /// The source stops, and the target copies the rest and continues.
+    Switching,
+    /// The source deletes its files.
+    Cleaning,
+    /// The move was given up during the switch. Unless the target has taken over, it deletes its files, and the source continues.
+    Cancelling,
+    /// The move was given up while the target was copying. The target deletes its files. The source has never stopped.
+    Withdrawing,
+}
+
+/// What operators have asked for.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Wishes {
+    /// Whether each new collection moves to the group with the fewest collections.
+    pub spreads_collections: bool,
+    /// Whether replicas move until the nodes have equal shares.
+    pub is_balancing: bool,
+    /// Nodes whose replicas move to other nodes.
+    pub leaving: BTreeSet<u64>,
+}
+
+/// A record of the directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Listing {
+    /// The group with this number.
+    Group(u32, Group),
+    /// The collection with this name.
+    Place(String, Placement),
+    /// The wishes of operators.
+    Wishes(Wishes),
+}
+
+impl Listing {
+    /// Whether a key of the system collection belongs to the directory.
+    pub fn is_key(key: &[u8]) -> bool {
+        key.starts_with(PREFIX.as_bytes())
+    }
+
+    /// The key of the record of a group.
+    pub fn group_key(number: u32) -> String {
+        format!("{PREFIX}group/{number}")
+    }
+
+    pub(in crate::shard) fn encode(&self) -> Result<(String, Document)> {
+        Ok(match self {
+            Listing::Group(number, group) => {
+                (Listing::group_key(*number), Document::from_serialize(group)?)
+            }
+            Listing::Place(name, place) => {
+                (format!("{PREFIX}place/{name}"), Document::from_serialize(place)?)
+            }
+            Listing::Wishes(wishes) => {
+                (format!("{PREFIX}wishes"), Document::from_serialize(wishes)?)
+            }
+        })
+    }
+
+    fn decode(key: &[u8], body: &Document) -> Result<Listing> {
+        let key = String::from_utf8_lossy(key);
+        let unknown = || Error::invalid("its key is unknown");
+        let decode = || match key.strip_prefix(PREFIX).map(|rest| rest.split_once('/').ok_or(rest))
+        {
+            Some(Ok(("group", number))) => {
+                Ok(Listing::Group(number.parse().map_err(|_| unknown())?, body.deserialize()?))
+            }
+            Some(Ok(("place", name))) => Ok(Listing::Place(name.to_owned(), body.deserialize()?)),
+            Some(Err("wishes")) => body.deserialize().map(Listing::Wishes),
+            _ => Err(unknown()),
+        };
+        decode().map_err(|error| {
+            let detail = format!("record {key} of _system: {}", error.detail());
+            Error::new(Code::Unsupported, detail).note("a newer version may have written it")
+        })
+    }
+}
+
+/// The directory as of one log entry.
+#[derive(Clone, Debug, Default)]
+pub struct Directory {
+    /// The groups by number, without group 0 and without retired ones.
+    pub groups: BTreeMap<u32, Arc<Group>>,
+    /// The highest number that a group ever had.
+    pub last_number: u32,
+    /// The places by the name of the collection. A collection without one is in group 0.
+    pub places: OrdMap<String, Placement>,
+    /// The names of the collections that are moving.
+    pub moving: BTreeSet<String>,
+    /// The wishes of operators.
+    pub wishes: Wishes,
+    /// Changes whenever a collection begins to switch between two groups.
+    pub switches: u64,
+}
+
+impl Directory {
+    /// Reads the directory from the leaves of a system collection before `end_seq`.
+    pub(crate) fn of_ledger(system: &Ledger, end_seq: u64) -> Result<Directory> {
+        let mut directory = Directory::default();
+        for leaf in system.iter(0, true).take(end_seq as usize) {
+            let leaf = leaf?;
+            if let (Some(key), Slot::Live { body, .. }) = (&leaf.key, leaf.slot)
+                && Listing::is_key(key)
+            {
+                directory.apply(leaf.seq, Listing::decode(key, &Document::from_canonical(body)?)?);
+            }
+        }
+        Ok(directory)
+    }
+
+    /// The group of the collection `name`, as far as this state knows.
+    pub fn group_of(&self, name: &str) -> u32 {
+        if let Some(place) = self.places.get(name) {
+            return place.group;
+        }
+        let number = name.strip_prefix(SYSTEM_NAME).and_then(|rest| rest.strip_prefix('.'));
+        let of_system = number
+            .and_then(|number| number.parse::<u32>().ok().filter(|it| it.to_string() == number));
+        of_system
+            .filter(|number| self.groups.get(number).is_some_and(|it| it.is_founded))
+            .unwrap_or(0)
+    }
+
+    /// Whether the collection `name` is or may be in another group than 0.
+    pub fn is_elsewhere(&self, name: &str) -> bool {
+        self.group_of(name) != 0 || self.places.get(name).is_some_and(Placement::is_switching)
+    }
+
+    /// Whether `group` may sign a collection that is live in it. During a switch only the target may, because it may have taken over.
+    pub fn lets_sign(&self, group: u32, descriptor: &Descriptor) -> bool {
+        match self.places.get(&descriptor.name).filter(|place| place.id == descriptor.id) {
+            Some(place) if place.is_switching() => place.moving.is_some_and(|it| it.to == group),
+            Some(place) => place.group == group,
+            None => group == 0 || is_reserved(&descriptor.name),
+        }
+    }
+
+    /// The highest number that a log with the name `name` can have had in a further group, or 0.
+    pub fn logs_of(&self, name: &str) -> u64 {
+        let highest = |place: &Placement| self.recovered().fold(place.incarnation, u64::max);
+        self.places.get(name).map_or(0, highest)
+    }
+
+    /// Incarnations that include the highest one of all logs in further groups.
+    pub fn incarnations(&self) -> impl Iterator<Item = u64> + '_ {
+        self.places.values().map(|place| place.incarnation).chain(self.recovered())
+    }
+
+    /// The incarnations of the last recovery of each group.
+    fn recovered(&self) -> impl Iterator<Item = u64> + '_ {
+        self.groups.values().filter_map(|group| Some(group.recovery.as_ref()?.incarnation))
+    }
+
+    /// Whether a collection is switching between two groups.
+    pub fn is_switching(&self) -> bool {
+        self.moving.iter().any(|name| self.places[name].is_switching())
+    }
+
+    /// The numbers of all groups that can have collections, in ascending order.
+    pub fn founded(&self) -> Vec<u32> {
+        let founded = self.groups.iter().filter(|(_, group)| group.is_founded);
+        std::iter::once(0).chain(founded.map(|(number, _)| *number)).collect()
+    }
+
+    fn apply(&mut self, seq: u64, listing: Listing) {
+        match listing {
+            Listing::Group(number, group) => {
+                self.last_number = self.last_number.max(number);
+                match group.is_retired {
+                    true => self.groups.remove(&number),
+                    false => self.groups.insert(number, Arc::new(group)),
+                };
+            }
+            Listing::Place(name, place) => {
+                match place.moving {
+                    Some(_) => self.moving.insert(name.clone()),
+                    None => self.moving.remove(&name),
+                };
+                if place.is_switching() {
+                    self.switches = self.switches.max(seq);
+                }
+                self.places.insert(name, place);
+            }
+            Listing::Wishes(wishes) => self.wishes = wishes,
+        }
+    }
+}
+
+impl ShardState {
+    /// The directory, if this is group 0 of a database with further groups.
+    pub fn groups(&self) -> Option<&Arc<Directory>> {
+        self.directory.as_ref().filter(|directory| !directory.groups.is_empty())
+    }
+
+    /// Applies the record of the directory at `seq` in the system collection.
+    pub(in crate::shard) fn apply_listing(
+        &mut self,
+        seq: u64,
+        key: &[u8],
+        body: &Document,
+    ) -> Result<()> {
+        let listing = Listing::decode(key, body)?;
+        Arc::make_mut(self.directory.get_or_insert_default()).apply(seq, listing);
+        Ok(())
+    }
+}
+
+/// Stores the id of a collection in the same form as its descriptor does.
+mod id_as_text {
+    use serde::{Deserialize, Deserializer, Serializer, de};
+
+    use crate::collection::CollectionId;
+
+    pub fn serialize<S: Serializer>(id: &CollectionId, out: S) -> Result<S::Ok, S::Error> {
+        out.collect_str(id)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<CollectionId, D::Error> {
+        let id = CollectionId::parse(&String::deserialize(from)?);
+        id.ok_or_else(|| de::Error::custom("not the id of a collection"))
+    }
+}

@@ -1,0 +1,47 @@
+//! Carries the file of erasures from the operator to the node that continues a group. It is a record of group 0, so the recovery can
+//! be repeated after a crash.
+
+use crate::database::Database;
+use crate::document::{Document, Object};
+use crate::erasure::file::ErasureFile;
+use crate::error::{Code, Error, Result};
+use crate::shard::commit::acts::Act;
+
+/// The record of the system collection with the file that the last such recovery was given.
+const KEY: &str = "recovery/erasures";
+const FIELD: &str = "text";
+
+/// The file of erasures of a recovery, in this replica of group 0.
+#[derive(Debug)]
+pub struct RecoveryErasures<'a>(pub &'a Database);
+
+impl RecoveryErasures<'_> {
+    /// Fails unless `text` is a file of erasures of this database.
+    pub fn check(&self, text: &str) -> Result<()> {
+        ErasureFile::for_recovery(text, self.0.shard.env.database_id).map(drop)
+    }
+
+    /// Records a file. This node must lead group 0.
+    pub(super) fn record(&self, text: &str) -> Result<()> {
+        self.check(text)?;
+        let act = Act::begin(&self.0.shard)?;
+        if self.recorded_text()?.as_deref() == Some(text) {
+            return Ok(());
+        }
+        act.record_system(KEY, &Document::from_value(&Object::from_iter([(FIELD, text)]))?)
+    }
+
+    /// Returns the recorded file.
+    pub(in crate::sharding) fn read(&self) -> Result<String> {
+        let missing =
+            || Error::new(Code::Corrupt, "_system lacks the file of erasures of the recovery");
+        self.recorded_text()?.ok_or_else(missing)
+    }
+
+    fn recorded_text(&self) -> Result<Option<String>> {
+        let state = self.0.shard.snapshot();
+        let found = state.collections[&state.system].get(KEY.as_bytes(), None)?;
+        let Some(body) = found.and_then(|leaf| leaf.body()) else { return Ok(None) };
+        Ok(Document::from_canonical(body)?.text(FIELD)?.map(str::to_owned))
+    }
+}

@@ -1,0 +1,270 @@
+//! The calls of a coordinator to one branch of its transaction.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use blockdb_proto::{Message, v1};
+use bytes::Bytes;
+
+use super::cut::HOLD;
+use crate::api::engine::{Records, Session};
+use crate::api::find::FindQuery;
+use crate::api::range::Keyed;
+use crate::api::record::Record;
+use crate::api::request::RequestId;
+use crate::api::transaction::{CommitInfo, WrittenInfo};
+use crate::client::wire;
+use crate::document::Document;
+use crate::embedded::named;
+use crate::embedded::transaction::EmbeddedSession;
+use crate::error::{Code, Error, Result};
+use crate::proof::Hash;
+use crate::shard::prepared::{PrepareTerms, Share, TxnId};
+use crate::shard::state::is_elsewhere;
+use crate::sharding::messages::calls::{BRIEF, Call, CallContext, LONG, PART_BYTES, messages};
+use crate::sharding::messages::wire::unreadable;
+use crate::transaction::{TransactionOptions, TransactionState};
+
+/// Records in the first part of a scan. Many callers need only a few.
+const FIRST_RECORDS: usize = 64;
+
+messages! {
+    /// The branch of a read or a write.
+    struct Within {
+        txn: TxnId,
+        /// The options and the principal, if this is the first call of the branch.
+        begin: Option<(TransactionOptions, Option<String>)>,
+        lock_timeout_ms: u64,
+        collection: String,
+    }
+    /// Inserts a record, or appends a revision. Returns the key.
+    struct Write {
+        within: Within,
+        key: Option<String>,
+        document: Document,
+        /// For a put, the expected revision if there is one.
+        put: Option<Option<u64>>,
+    }
+    /// Reads one record.
+    struct Read { within: Within, key: String, for_update: bool, }
+    /// Reads the records of a `ScanRequest` or of a `FindRequest`.
+    struct Search { within: Within, is_scan: bool, request: Bytes, }
+    /// Counts the records of a `FindRequest`.
+    struct Count { within: Within, request: Bytes, }
+    /// Continues or drops a search.
+    struct More { cursor: u64, is_wanted: bool, }
+    /// Some records of a search, and the cursor for more.
+    struct Found { records: Vec<Record>, cursor: Option<u64>, }
+    /// Precedes the commit of a follower. See [`Session::note_journals`](crate::transaction::Session::note_journals).
+    struct Journals { txn: TxnId, names: Vec<String>, }
+    /// The first step of a commit over several groups. See [`Session::check_branch`](crate::transaction::Session::check_branch).
+    struct Check { txn: TxnId, lock_timeout_ms: u64, }
+    /// Logs the writes of a branch other than the home.
+    struct Prepare { terms: PrepareTerms, request: Option<RequestId>, }
+    /// The writes of a prepared branch.
+    struct Staged {
+        digest: Hash,
+        /// Their sequence numbers begin at 0 in each collection.
+        records: Vec<WrittenInfo>,
+        /// The collections, in the order of the sequence numbers that [`Resolve`](super::settling::Resolve) returns.
+        collections: Vec<String>,
+    }
+    /// Ends a branch that has only read, and confirms that it has held its locks until now.
+    struct Confirm { txn: TxnId, }
+    /// Commits the only branch with writes, or the home. Returns the commit time and the records.
+    struct Commit {
+        txn: TxnId,
+        is_checked: bool,
+        /// For the home: its terms, and the digests of all other participants.
+        close: Option<(PrepareTerms, Vec<Share>)>,
+        request: Option<RequestId>,
+    }
+    /// Rolls a branch back.
+    struct End { txn: TxnId, }
+    /// Says that the coordinator of these transactions still runs.
+    struct Keep { txns: Vec<TxnId>, }
+}
+
+impl Within {
+    /// Runs `act` on the branch.
+    fn run<T>(
+        &self,
+        at: &CallContext<'_>,
+        act: impl FnOnce(&EmbeddedSession, &str) -> Result<T>,
+    ) -> Result<T> {
+        let branches = &at.replica.branches;
+        let branch = match &self.begin {
+            None => branches.get(self.txn)?,
+            Some((options, actor)) => {
+                let actor = actor.as_deref().map(Arc::from);
+                let session = EmbeddedSession::branch(at.database(), self.txn.0, *options, actor)?;
+                branches.add(self.txn, session, at.hub.now_us())
+            }
+        };
+        branch.session.set_lock_timeout(self.lock_timeout_ms);
+        let done = act(&branch, &self.collection);
+        branches.keep(&[self.txn], at.hub.now_us());
+        let is_misdirected =
+            |error: &Error| matches!(error.code(), Code::CollectionNotFound | Code::NotLeader);
+        if self.begin.is_some() && done.as_ref().is_err_and(is_misdirected) {
+            branches.end(self.txn);
+            return done;
+        }
+        done.map_err(|error| match branch.session.state() {
+            TransactionState::Active => error,
+            _ => ended_by(error),
+        })
+    }
+}
+
+/// Translates the error that has ended a branch. If a collection has moved, the coordinator must not follow it, because the
+/// branch has lost its writes and locks. The whole transaction has to run again.
+fn ended_by(error: Error) -> Error {
+    match is_elsewhere(&error) {
+        true => {
+            Error::new(Code::Conflict, "a collection of the transaction has moved to another group")
+        }
+        false => error,
+    }
+}
+
+/// Implements [`Call`] for calls that change their branch, and can wait for locks.
+macro_rules! once {
+    ($($call:ident -> $reply:ty: |$this:ident, $at:ident| $answer:block)*) => {$(
+        impl Call for $call {
+            type Reply = $reply;
+            const WITHIN: Duration = LONG;
+
+            fn can_repeat(&self) -> bool {
+                false
+            }
+
+            fn answer(&self, $at: &CallContext<'_>) -> Result<$reply> {
+                let $this = self;
+                $answer
+            }
+        }
+    )*};
+}
+
+once! {
+    Write -> String: |call, at| {
+        let (key, document) = (call.key.clone(), call.document.clone());
+        call.within.run(at, |branch, name| match call.put {
+            None => branch.insert(name, Keyed { key, document }),
+            Some(expect) => branch.put(name, &key.unwrap_or_default(), document, expect),
+        })
+    }
+    Read -> Option<Record>: |call, at| {
+        call.within.run(at, |branch, name| branch.get(name, &call.key, call.for_update))
+    }
+    Search -> Found: |call, at| {
+        let records = call.within.run(at, |branch, name| {
+            if !call.is_scan {
+                return branch.find(name, &query_of(&call.request)?);
+            }
+            let scan = v1::ScanRequest::decode(call.request.clone()).map_err(|_| unreadable("Search"))?;
+            branch.scan(name, &wire::read_range(scan.lower, scan.upper, scan.reverse), scan.limit)
+        })?;
+        next_part(at, records, FIRST_RECORDS)
+    }
+    Count -> u64: |call, at| {
+        call.within.run(at, |branch, name| branch.count(name, &query_of(&call.request)?))
+    }
+    More -> Found: |call, at| {
+        let records = at.replica.branches.unpark(call.cursor).ok_or_else(|| {
+            Error::new(Code::Conflict, "a group has dropped the rest of a scan, because it was not read in time")
+        })?;
+        let rest = if call.is_wanted { records } else { Box::new(std::iter::empty()) };
+        next_part(at, rest, usize::MAX)
+    }
+    Journals -> (): |call, at| {
+        at.replica.branches.get(call.txn)?.session.note_journals(&call.names)
+    }
+    Check -> (): |call, at| {
+        let branches = &at.replica.branches;
+        let branch = branches.get(call.txn)?;
+        let look = || branches.try_check(call.txn, at.hub.now_us()).map(|it| it.then_some(())).transpose();
+        let is_late = || Error::new(Code::Conflict, "read-only transactions have delayed the commit for too long");
+        at.hub.wait(4 * HOLD, look).ok_or_else(is_late)??;
+        branch.session.set_lock_timeout(call.lock_timeout_ms);
+        branch.session.check_branch().map_err(ended_by)
+    }
+    Prepare -> Staged: |call, at| {
+        let (digest, commit) = last_step(at, call.terms.txn, |branch| {
+            branch.session.prepare(call.terms.clone(), call.request.map(|id| named::mark(&id, &[])))
+        })?;
+        let collections = commit.collections();
+        Ok(Staged { digest, collections, records: CommitInfo::of(String::new(), commit).records })
+    }
+    Confirm -> (): |call, at| {
+        last_step(at, call.txn, |branch| {
+            // The commit fails if the branch has begun under another permit.
+            at.confirm()?;
+            branch.session.commit(None).map(drop)
+        })
+    }
+    Commit -> (i64, Vec<WrittenInfo>): |call, at| {
+        let mark = call.request.map(|id| named::mark(&id, &[]));
+        let commit = last_step(at, call.txn, |branch| {
+            mark.iter().try_for_each(|mark| at.replica.branches.begin_commit(call.txn, mark.lane))?;
+            match call.close.clone() {
+                Some((terms, others)) => branch.session.close(terms, others, mark),
+                None if call.is_checked => branch.session.commit_checked(mark),
+                None => branch.session.commit(mark),
+            }
+        })?;
+        Ok((commit.time_us.unwrap_or_default(), CommitInfo::of(String::new(), commit).records))
+    }
+}
+
+/// Runs `act` on a branch, and ends it.
+fn last_step<T>(
+    at: &CallContext<'_>,
+    txn: TxnId,
+    act: impl FnOnce(&EmbeddedSession) -> Result<T>,
+) -> Result<T> {
+    let done = act(&*at.replica.branches.get(txn)?);
+    at.replica.branches.end(txn);
+    done.map_err(ended_by)
+}
+
+fn query_of(request: &Bytes) -> Result<FindQuery> {
+    wire::read_query(v1::FindRequest::decode(request.clone()).map_err(|_| unreadable("Search"))?)
+}
+
+/// Takes the next records of a search, and keeps the rest.
+fn next_part(at: &CallContext<'_>, mut rest: Records, records_max: usize) -> Result<Found> {
+    let mut records = Vec::new();
+    let mut bytes = 0;
+    while records.len() < records_max && bytes < PART_BYTES {
+        let Some(record) = rest.next().transpose()? else {
+            return Ok(Found { records, cursor: None });
+        };
+        bytes += 128 + record.key.len() + record.document.len_bytes();
+        records.push(record);
+    }
+    let cursor = u64::from_le_bytes(at.shard().env.host.random.array());
+    at.replica.branches.park(cursor, rest, at.hub.now_us());
+    Ok(Found { records, cursor: Some(cursor) })
+}
+
+impl Call for End {
+    type Reply = ();
+    const NEEDS_LEAD: bool = false;
+
+    fn answer(&self, at: &CallContext<'_>) -> Result<()> {
+        at.replica.branches.end(self.txn);
+        Ok(())
+    }
+}
+
+impl Call for Keep {
+    type Reply = ();
+    const WITHIN: Duration = BRIEF;
+
+    fn answer(&self, at: &CallContext<'_>) -> Result<()> {
+        at.replica.branches.keep(&self.txns, at.hub.now_us());
+        Ok(())
+    }
+}

@@ -1,0 +1,236 @@
+//! The open branches on the leader of a group. A branch is the part of a transaction in one group: an ordinary transaction, with the
+//! id that all its branches share.
+//!
+//! Nothing here is replicated. A new leader knows no branches, so their transactions fail with `conflict` and run again.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::api::engine::Records;
+use crate::embedded::transaction::EmbeddedSession;
+use crate::error::{Code, Error, Result};
+use crate::host::sync::Mutex;
+use crate::shard::epoch::Permit;
+use crate::shard::prepared::TxnId;
+
+/// A branch is rolled back if its coordinator gives no sign of life for this time.
+const LEASE_US: u64 = 3_000_000;
+/// A coordinator gives a sign of life twice a second. It counts as running for this time afterwards.
+const ALIVE_US: u64 = 1_500_000;
+/// A branch that waits for a cut asks again within this time.
+const ASKS_AGAIN_US: u64 = 50_000;
+/// The rest of a scan is dropped if no one asks for it within this time.
+const CURSOR_US: u64 = 120_000_000;
+/// How long a late commit is refused. Its branch has expired long before.
+const FENCE_US: u64 = 60_000_000;
+
+/// The branches of one replica. All times are monotonic microseconds.
+#[derive(Default)]
+pub struct Branches(Mutex<BranchTable>);
+
+/// The state of `Branches`. Its one mutex orders the beginning of a commit against cuts and fences.
+#[derive(Default)]
+struct BranchTable {
+    /// The branches by transaction. A branch is rolled back and dropped without the lock of this
+    /// table.
+    open: BTreeMap<TxnId, Branch>,
+    /// The cuts for which no further branch passes its check, each with its end, and with the permit under which the running commits have
+    /// ended.
+    holds: BTreeMap<TxnId, (u64, Option<Permit>)>,
+    /// The lanes of requests that must not commit any more, each with the end of this refusal.
+    fenced: BTreeMap<[u8; 16], u64>,
+    /// Scans that have more records, each with its end.
+    cursors: BTreeMap<u64, (u64, Records)>,
+}
+
+struct Branch {
+    session: Arc<EmbeddedSession>,
+    heard_us: u64,
+    /// Whether its commit has begun. A cut waits for its end.
+    is_checked: bool,
+    /// Until when it counts as waiting for the end of a cut. Further cuts let it go first.
+    waits_until_us: u64,
+    /// The lane of the request that commits it at the moment.
+    committing: Option<[u8; 16]>,
+}
+
+fn gone(txn: TxnId) -> Error {
+    let detail =
+        format!("a group does not know transaction {txn} any more, because its leader has changed");
+    Error::new(Code::Conflict, detail)
+}
+
+impl Branches {
+    /// Adds a branch.
+    pub fn add(&self, txn: TxnId, session: EmbeddedSession, now_us: u64) -> Arc<EmbeddedSession> {
+        let session = Arc::new(session);
+        let branch = Branch {
+            session: session.clone(),
+            heard_us: now_us,
+            is_checked: false,
+            waits_until_us: 0,
+            committing: None,
+        };
+        let _replaced = self.0.lock().open.insert(txn, branch);
+        session
+    }
+
+    /// Returns a branch. It does not expire while the caller holds it.
+    pub fn get(&self, txn: TxnId) -> Result<Arc<EmbeddedSession>> {
+        self.0.lock().open.get(&txn).map(|branch| branch.session.clone()).ok_or_else(|| gone(txn))
+    }
+
+    /// Notes a sign of life of the coordinators of these transactions.
+    pub fn keep(&self, txns: &[TxnId], now_us: u64) {
+        let mut table = self.0.lock();
+        for txn in txns {
+            table.open.entry(*txn).and_modify(|branch| branch.heard_us = now_us);
+        }
+    }
+
+    /// Removes a branch, and rolls it back unless it has ended.
+    pub fn end(&self, txn: TxnId) {
+        let session = self.get(txn);
+        // It counts for cuts until it has released its locks.
+        session.iter().for_each(|branch| branch.session.rollback());
+        let _removed = self.0.lock().open.remove(&txn);
+    }
+
+    /// Rolls all branches back.
+    pub fn end_all(&self) {
+        let table = std::mem::take(&mut *self.0.lock());
+        table.open.values().for_each(|branch| branch.session.session.rollback());
+    }
+
+    /// Rolls back branches whose coordinator is silent, and forgets everything else whose time is over.
+    pub fn expire(&self, now_us: u64) {
+        let mut table = self.0.lock();
+        table.holds.retain(|_, (end_us, _)| *end_us > now_us);
+        table.fenced.retain(|_, end_us| *end_us > now_us);
+        let cursors: Vec<_> =
+            table.cursors.extract_if(.., |_, (end_us, _)| *end_us <= now_us).collect();
+        let is_abandoned = |_: &TxnId, branch: &mut Branch| {
+            branch.heard_us + LEASE_US <= now_us && Arc::strong_count(&branch.session) == 1
+        };
+        let abandoned: Vec<_> = table.open.extract_if(.., is_abandoned).collect();
+        drop(table);
+        drop((abandoned, cursors));
+    }
+
+    /// Notes that the commit of a branch begins. Returns false if it has to wait for a cut.
+    pub fn try_check(&self, txn: TxnId, now_us: u64) -> Result<bool> {
+        let mut table = self.0.lock();
+        let is_held = table.holds.values().any(|(end_us, _)| *end_us > now_us);
+        let branch = table.open.get_mut(&txn).ok_or_else(|| gone(txn))?;
+        branch.is_checked = !is_held;
+        branch.waits_until_us = if is_held { now_us + ASKS_AGAIN_US } else { 0 };
+        Ok(!is_held)
+    }
+
+    /// Whether the commit of a transaction over several groups has begun here and not ended.
+    pub fn has_checked(&self) -> bool {
+        self.0.lock().open.values().any(|branch| branch.is_checked)
+    }
+
+    /// Whether the commit of `txn` has begun here, and its coordinator still runs.
+    pub fn is_advancing(&self, txn: TxnId, now_us: u64) -> bool {
+        let table = self.0.lock();
+        table.open.get(&txn).is_some_and(|it| it.is_checked && now_us < it.heard_us + ALIVE_US)
+    }
+
+    /// Lets no further branch pass its check for `within_us`. Returns false if branches wait for an earlier cut. Otherwise
+    /// overlapping cuts could keep them waiting for ever.
+    pub fn try_hold(&self, cut: TxnId, now_us: u64, within_us: u64) -> bool {
+        let mut table = self.0.lock();
+        let is_free = table.open.values().all(|branch| branch.waits_until_us <= now_us);
+        if is_free {
+            table.holds.insert(cut, (now_us + within_us, None));
+        }
+        is_free
+    }
+
+    /// Notes that all commits have ended for which a cut has waited.
+    pub fn note_permit(&self, cut: TxnId, permit: Permit) {
+        self.0.lock().holds.entry(cut).and_modify(|(_, noted)| *noted = Some(permit));
+    }
+
+    /// Ends a hold. Returns its permit if it has lasted until now.
+    pub fn release(&self, cut: TxnId, now_us: u64) -> Option<Permit> {
+        self.0.lock().holds.remove(&cut).filter(|(end_us, _)| *end_us > now_us)?.1
+    }
+
+    /// Notes that the request on `lane` commits a branch. Fails if a client has learned that this request is not committed.
+    pub fn begin_commit(&self, txn: TxnId, lane: [u8; 16]) -> Result<()> {
+        let mut table = self.0.lock();
+        if table.fenced.contains_key(&lane) {
+            let detail = format!(
+                "transaction {txn} was given up, because its client has continued at another node"
+            );
+            return Err(Error::new(Code::Conflict, detail));
+        }
+        table.open.get_mut(&txn).ok_or_else(|| gone(txn))?.committing = Some(lane);
+        Ok(())
+    }
+
+    /// Refuses later commits of the request on `lane`.
+    pub fn fence(&self, lane: [u8; 16], now_us: u64) {
+        self.0.lock().fenced.insert(lane, now_us + FENCE_US);
+    }
+
+    /// Whether the request on `lane` commits a branch at the moment.
+    pub fn is_committing(&self, lane: [u8; 16]) -> bool {
+        self.0.lock().open.values().any(|branch| branch.committing == Some(lane))
+    }
+
+    /// Keeps the rest of a scan under the number `cursor`.
+    pub fn park(&self, cursor: u64, records: Records, now_us: u64) {
+        self.0.lock().cursors.insert(cursor, (now_us + CURSOR_US, records));
+    }
+
+    /// Takes the rest of a scan.
+    pub fn unpark(&self, cursor: u64) -> Option<Records> {
+        self.0.lock().cursors.remove(&cursor).map(|(_, records)| records)
+    }
+}
+
+#[cfg(test)]
+#[cfg(not(explored))]
+mod tests {
+    use super::*;
+    use crate::{Db, TransactionOptions};
+
+    const TXN: TxnId = TxnId([1; 16]);
+
+    fn with_branch(db: &Db) -> Branches {
+        let session =
+            EmbeddedSession::branch(db.database(), TXN.0, TransactionOptions::default(), None);
+        let branches = Branches::default();
+        branches.add(TXN, session.unwrap(), 0);
+        branches
+    }
+
+    #[test]
+    fn a_commit_that_waits_for_a_cut_runs_before_the_next_cut() {
+        let db = Db::open(":memory:").unwrap();
+        let first = TxnId([2; 16]);
+        let second = TxnId([3; 16]);
+        let branches = with_branch(&db);
+        assert!(branches.try_hold(first, 0, 1_000_000));
+        assert!(!branches.try_check(TXN, 10).unwrap());
+        assert!(!branches.try_hold(second, 20, 1_000_000));
+        branches.release(first, 30);
+        assert!(branches.try_check(TXN, 40).unwrap());
+        assert!(branches.try_hold(second, 50, 1_000_000));
+    }
+
+    #[test]
+    fn a_commit_advances_as_long_as_its_coordinator_is_heard() {
+        let db = Db::open(":memory:").unwrap();
+        let branches = with_branch(&db);
+        assert!(!branches.is_advancing(TXN, 0));
+        assert!(branches.try_check(TXN, 0).unwrap());
+        branches.keep(&[TXN], 9_000_000);
+        assert!(branches.is_advancing(TXN, 9_000_000 + ALIVE_US - 1));
+        assert!(!branches.is_advancing(TXN, 9_000_000 + ALIVE_US));
+    }
+}

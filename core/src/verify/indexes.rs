@@ -1,0 +1,192 @@
+//! Compares secondary indexes with the ledger: each index must hold exactly the entries that a
+//! rebuild would produce. `tables.rs` compares them.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use crate::document::Document;
+use crate::error::Result;
+use crate::host::parallel::Workers;
+use crate::ledger::{Slot, StoredLeaf};
+use crate::lsm::{EntryRef, Manifest, TableSet};
+use crate::proof::{Erasures, LeafKind};
+use crate::shard::derived::check_in_pieces;
+use crate::shard::index::{Index, record_keys};
+use crate::shard::state::View;
+use crate::verify::Fault;
+use crate::verify::tables::{self, Fingerprint, Rules};
+
+/// One index and the expected sum over its entries.
+pub(crate) struct IndexCheck {
+    index: Arc<Index>,
+    tables: Arc<TableSet>,
+    built_seq: u64,
+    watermark_seq: u64,
+    expected: Fingerprint,
+    unreadable: bool,
+    is_outdated: bool,
+    /// The erased records. Their entries may still be in tables.
+    erasures: Arc<Erasures>,
+}
+
+/// Creates the checks for a collection's indexes. The caller must prevent changes of the manifest
+/// meanwhile. A state that `is_behind` the files can still have an index whose tables were dropped.
+pub(crate) fn checks(view: &View, manifest: &Manifest, is_behind: bool) -> Vec<IndexCheck> {
+    let indexes = view.collection.indexes.load();
+    let is_stored = |index: &Index| manifest.indexes.iter().any(|stored| stored.id == index.id);
+    let one = |index: &Arc<Index>| IndexCheck {
+        index: index.clone(),
+        tables: index.tables.load_full(),
+        built_seq: manifest.index(index.id).built_seq,
+        watermark_seq: manifest.watermark_seq,
+        expected: Fingerprint::default(),
+        unreadable: is_behind && !is_stored(index),
+        is_outdated: index.is_outdated(),
+        erasures: view.collection.erasures.load_full(),
+    };
+    indexes.iter().map(one).collect()
+}
+
+/// The entries that some leaves have in an index.
+#[derive(Clone, Copy, Default)]
+struct Entries {
+    sum: Fingerprint,
+    /// Whether the entries of a leaf are unknown, so that the sums cannot be compared.
+    are_unknown: bool,
+}
+
+/// Adds the index entries of leaves to the expected sums.
+pub(crate) fn add_leaves(
+    checks: &mut [IndexCheck],
+    leaves: &[StoredLeaf],
+    workers: &Workers,
+) -> Result<()> {
+    if checks.is_empty() {
+        return Ok(());
+    }
+    let of_piece = |leaves: &[StoredLeaf]| {
+        let mut all = vec![Entries::default(); checks.len()];
+        leaves.iter().for_each(|leaf| add_leaf(checks, leaf, &mut all));
+        all
+    };
+    for piece in check_in_pieces(leaves, workers, of_piece)? {
+        for (check, entries) in checks.iter_mut().zip(piece) {
+            check.expected.merge(entries.sum);
+            check.unreadable |= entries.are_unknown;
+        }
+    }
+    Ok(())
+}
+
+/// Adds the entries of a leaf to `all`, which has one element for each of `checks`.
+fn add_leaf(checks: &[IndexCheck], leaf: &StoredLeaf, all: &mut [Entries]) {
+    if leaf.kind != LeafKind::Record {
+        return;
+    }
+    let Slot::Live { body, .. } = &leaf.slot else {
+        // The lost document is already reported as a fault.
+        let lost = matches!(leaf.slot, Slot::Skipped);
+        all.iter_mut().for_each(|entries| entries.are_unknown |= lost);
+        return;
+    };
+    let document = Document::from_trusted(body.clone());
+    for (check, entries) in checks.iter().zip(all).filter(|(check, _)| check.covers(leaf.seq)) {
+        match record_keys(std::slice::from_ref(&check.index), &document, leaf.actor.as_deref()) {
+            Ok(keys) => {
+                // Outdated tables have other keys for this record, unless it was written after the upgrade.
+                let has_elements = keys.iter().any(|(_, keys)| keys.from_elements);
+                let has_new_values = || {
+                    let object = document.try_to_object();
+                    object.is_ok_and(|object| check.index.fields.has_new_values(&object))
+                };
+                entries.are_unknown |= check.is_outdated && (has_elements || has_new_values());
+                for key in keys.iter().flat_map(|(_, keys)| &keys.keys) {
+                    entries.sum.add(key, leaf.seq, leaf.seq);
+                }
+            }
+            // A record without valid index keys is refused when it is written, or it makes building
+            // the index fail.
+            Err(_) => entries.are_unknown = true,
+        }
+    }
+}
+
+impl IndexCheck {
+    /// Whether the tables must hold the entries of the record at `seq`.
+    fn covers(&self, seq: u64) -> bool {
+        let is_in_tables = match seq < self.index.since_seq {
+            true => seq < self.built_seq,
+            false => seq < self.watermark_seq,
+        };
+        is_in_tables && !self.erasures.contains(seq)
+    }
+
+    /// Reads every table and compares the entries of records from `from_seq` on. Returns the number
+    /// of all entries.
+    pub(crate) fn finish(
+        self,
+        view: &View,
+        from_seq: u64,
+        workers: &Workers,
+        faults: &mut Vec<Fault>,
+    ) -> Result<u64> {
+        let expected = (!self.unreadable).then_some(self.expected);
+        tables::compare(view, &self, expected, from_seq, &self.tables, workers, faults)
+    }
+}
+
+impl Rules for IndexCheck {
+    const WRONG: &'static str = "an entry of the index does not match its record";
+
+    fn difference(&self, found: u64, expected: u64) -> String {
+        format!(
+            "index {:?} has {found} entries, but the records below its watermark give {expected}",
+            self.index.name
+        )
+    }
+
+    fn is_of_record(&self, entry: &EntryRef<'_>) -> bool {
+        !Index::is_mark(entry.key)
+    }
+
+    fn is_erased(&self, seq: u64) -> bool {
+        self.erasures.contains(seq)
+    }
+
+    fn is_right(&self, view: &View, entry: &EntryRef<'_>, is_explained: &mut bool) -> Result<bool> {
+        if view.collection.is_erased(entry.seq) {
+            *is_explained |= !self.is_erased(entry.seq);
+            return Ok(true);
+        }
+        let leaf = view.collection.ledger.read(entry.seq)?;
+        let Some(StoredLeaf { slot: Slot::Live { body, .. }, actor, .. }) = leaf else {
+            return Ok(false);
+        };
+        // A record without valid keys has no entries.
+        let found = record_keys(
+            std::slice::from_ref(&self.index),
+            &Document::from_trusted(body),
+            actor.as_deref(),
+        );
+        let has_key = found.is_ok_and(|found| {
+            found.iter().flat_map(|(_, keys)| &keys.keys).any(|key| key == entry.key)
+        });
+        Ok(has_key && entry.rank == entry.seq)
+    }
+}
+
+/// Files in the index folder that the manifest does not name.
+pub(crate) fn unnamed_files(
+    view: &View,
+    manifest: &Manifest,
+    names: impl Iterator<Item = String>,
+) -> Vec<PathBuf> {
+    let dir = view.collection.dir.join("indexes");
+    let mut named = BTreeSet::new();
+    for index in view.collection.indexes.load().iter() {
+        let tables = manifest.index(index.id).tables;
+        named.extend(tables.iter().map(|meta| index.files.path(meta.number)));
+    }
+    names.map(|name| dir.join(name)).filter(|path| !named.contains(path)).collect()
+}

@@ -1,0 +1,276 @@
+//! Verification of a whole database. It reads every document, leaf, block, tile and table entry,
+//! compares them with each other, and verifies the signatures. It writes nothing, continues after
+//! faults where possible, and lists everything that it did not check.
+//!
+//! ```text
+//!   keys ──▶ signatures ──▶ promised roots ─┐
+//!   blocks ──▶ leaves ──▶ tree ──▶ roots ◀──┘     tables.rs, indexes.rs: the expected entries
+//!                  └─────▶ sums ◀── entries       folder.rs: all other files
+//! ```
+//!
+//! This file chooses the collections of a run. `verify/collection.rs` checks one of them, and `verify/report.rs` has the results.
+//! `recheck.rs` repeats a check whose files can have changed while they were read.
+//! `signatures.rs` checks signatures, `keys.rs` their keys, and `claims.rs` and `kept.rs` data of the caller. `verdict.rs` adds up
+//! the findings.
+
+pub(crate) mod claims;
+mod collection;
+mod erasures;
+pub(crate) mod folder;
+mod groups;
+pub(crate) mod indexes;
+pub(crate) mod judge;
+mod kept;
+pub(crate) mod keys;
+pub(crate) mod maps;
+pub(crate) mod pending;
+pub(crate) mod recheck;
+mod report;
+pub(crate) mod scratch;
+pub(crate) mod signatures;
+pub(crate) mod tables;
+pub(crate) mod verdict;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use crate::collection::CollectionId;
+use crate::database::Database;
+use crate::error::{Code, Error, Result};
+use crate::host::cancel::Cancel;
+use crate::host::parallel::Workers;
+use crate::host::supervision;
+use crate::proof::VerifierKeys;
+use crate::shard::Shard;
+use crate::shard::state::View;
+use crate::sorting::ColdSort;
+use crate::verify::claims::Held;
+use crate::verify::signatures::KnownKeys;
+
+pub use crate::database::fault::Fault;
+pub use report::{ErasedBy, Interrupted, NotCompared, VerifiedCollection, VerifyReport};
+pub(crate) use report::{add_error, is_damage, of_error};
+
+/// Options of a verification.
+#[derive(Clone, Debug, Default)]
+pub struct VerifyOptions {
+    /// One collection by name. By default all collections are verified, including dropped ones.
+    pub collection: Option<String>,
+    /// The largest number of threads; 0 means one per processor.
+    pub threads: usize,
+    /// The trusted keys. After a rotation, an earlier key is enough; the report then names the new one. By default the
+    /// keys in the system collection are used. An attacker who can write to the whole folder can replace those. The logs must
+    /// continue the checkpoints in the file of these keys, and the witnesses that it requires must have signed them.
+    pub verifier_keys: Option<VerifierKeys>,
+    /// Earlier signed checkpoints of any collections, one note after the other. The logs must continue them. Their faults have the
+    /// file name `against`.
+    pub against: Option<String>,
+    /// An earlier receipt. It must be valid, and its leaf must be at the same position in the log. It can also be an answer, whose
+    /// question must give the same result on the log.
+    /// Their faults have the file name `expect`.
+    pub expect: Option<Vec<u8>>,
+    /// The first block to read, as named by an interrupted run. Needs `collection`. If damage hides
+    /// the position of this block, all blocks are read.
+    pub from_block: Option<u64>,
+    /// Set to true to stop the run at the next block.
+    pub stop: Option<Arc<AtomicBool>>,
+}
+
+impl VerifyOptions {
+    pub(crate) fn stopped(&self) -> bool {
+        self.stop.as_ref().is_some_and(|stop| stop.load(std::sync::atomic::Ordering::Relaxed))
+            || supervision::check_now().is_err()
+    }
+}
+
+impl Cancel for VerifyOptions {
+    fn check(&self) -> Result<()> {
+        if self.stopped() {
+            Err(Error::new(Code::Closed, "the run was interrupted"))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// The collection that each sentence of `not_checked` is about, if it is about one.
+type Topics = BTreeMap<String, String>;
+
+/// The verification of the files of one group.
+pub(crate) struct Verification<'a> {
+    database: &'a Database,
+    shard: &'a Shard,
+    options: &'a VerifyOptions,
+}
+
+/// What a [`Verification`] determines before each reading of the collections.
+struct Run {
+    workers: Workers,
+    keys: KnownKeys,
+    /// What the caller has brought, with the collection that it is compared with.
+    held: Vec<(CollectionId, Held)>,
+}
+
+impl Database {
+    /// Reads this group once, without noting damaged files. The faults are not certain if the files change meanwhile.
+    /// `only` leaves out the collections with other names.
+    #[doc(hidden)]
+    pub fn find_faults(
+        &self,
+        options: &VerifyOptions,
+        only: Option<&BTreeSet<String>>,
+        progress: &(dyn Fn(u64, u64) + Sync),
+    ) -> Result<VerifyReport> {
+        Verification::new(self, options).read_once(only, &mut Topics::new(), progress)
+    }
+
+    /// Notes damaged files of collections. A worker rebuilds those that follow from the ledger.
+    #[doc(hidden)]
+    pub fn note_damages(&self, report: &VerifyReport) {
+        let env = &self.shard.env;
+        if env.read_only {
+            return;
+        }
+        let state = self.shard.snapshot();
+        // Nothing could end an alert about the whole folder.
+        let is_kept = |file: &Path| {
+            file.starts_with(&env.dir) && file != env.dir && !state.is_discarded(&env.dir, file)
+        };
+        for fault in report.faults.iter().filter(|fault| is_kept(&fault.file)) {
+            let offset = fault.offset.unwrap_or(0);
+            env.pool.damages().note(&Error::corrupt(&fault.file, offset, fault.what.as_str()));
+        }
+    }
+}
+
+impl<'a> Verification<'a> {
+    pub fn new(database: &'a Database, options: &'a VerifyOptions) -> Self {
+        Verification { database, shard: &database.shard, options }
+    }
+
+    /// Verifies the group, or one collection of it. The caller adds the verdict.
+    pub fn run(&self, progress: &(dyn Fn(u64, u64) + Sync)) -> Result<VerifyReport> {
+        let mut topics = Topics::new();
+        let mut report = self.read_once(None, &mut topics, progress)?;
+        self.recheck(&mut report, &mut topics)?;
+        // The caller's keys and files can be wrong, so such a run must not raise an alert or start a rebuild.
+        if !self.options.has_evidence() {
+            self.database.note_damages(&report);
+        }
+        if self.options.verifier_keys.is_some() {
+            report.warn_of_unsigned();
+        }
+        Ok(report)
+    }
+
+    fn read_once(
+        &self,
+        only: Option<&BTreeSet<String>>,
+        topics: &mut Topics,
+        progress: &(dyn Fn(u64, u64) + Sync),
+    ) -> Result<VerifyReport> {
+        let clock = &self.shard.env.host.clock;
+        let options = self.options;
+        let begun_us = clock.monotonic_us();
+        let mut report = VerifyReport::default();
+        self.note_opening(&mut report);
+        let mut claims = options.claims()?;
+        let mut keys = self.known_keys(&mut report)?;
+        keys.follow_rotations(&mut report)?;
+        claims::retain_own(&mut claims, &keys, &mut report);
+        let mut held = Vec::new();
+        for claim in claims {
+            let Some(valid) = claim.verify(&keys, &mut report.faults)? else { continue };
+            held.extend(self.log_of(&valid, &keys, &mut report)?.map(|id| (id, valid)));
+        }
+        let workers = Workers::of(&self.shard.env.host);
+        let workers = if options.threads == 0 { workers } else { workers.at_most(options.threads) };
+        let run = Run { workers, keys, held };
+        let mut views = self.views_to_verify(&run)?;
+        views.retain(|view| only.is_none_or(|names| names.contains(&view.descriptor.name)));
+        self.verify_key_records(&run.keys, &mut report)?;
+        self.verify_views(&run, &views, &mut report, topics, progress)?;
+        run.keys.require_own(&mut report);
+        let whole = options.collection.is_none();
+        if whole && report.interrupted.is_none() {
+            self.verify_folder(&run.keys, &mut report)?;
+        } else if !run.keys.are_pinned && run.keys.deciding.is_some() && !whole {
+            let what =
+                "the system collection, whose keys were trusted because no others were given";
+            report.not_checked.push(what.to_owned());
+        }
+        // The keys are read first. If the check of the same file has listed its faults, they are
+        // more precise than the error of that read.
+        if run.keys.unreadable
+            && let Some((first, others)) = report.faults.split_first()
+            && others.iter().any(|other| other.file == first.file)
+        {
+            report.faults.remove(0);
+        }
+        report.set_seconds((clock.monotonic_us() - begun_us) as f64 / 1e6);
+        Ok(report)
+    }
+
+    /// The collections to verify.
+    fn views_to_verify(&self, run: &Run) -> Result<Vec<View>> {
+        let state = self.shard.snapshot();
+        let named = self.options.collection.as_ref().map(|name| state.by_name(name)).transpose()?;
+        if named.is_none() && self.options.from_block.is_some() {
+            return Err(Error::invalid("`from_block` needs the name of a collection"));
+        }
+        let is_asked = |view: &&View| match named {
+            // The caller's files can be about a dropped collection with this name.
+            Some(named) => {
+                view.collection.id == named.collection.id
+                    || run.held.iter().any(|(id, _)| *id == view.collection.id)
+            }
+            // A collection that moves is verified by the group in which it is live.
+            None => view.descriptor.status.is_own(),
+        };
+        let mut views: Vec<View> = state.collections.values().filter(is_asked).cloned().collect();
+        views.cold_sort_by(|a, b| {
+            (&a.descriptor.name, a.collection.id).cmp(&(&b.descriptor.name, b.collection.id))
+        });
+        Ok(views)
+    }
+
+    fn verify_views(
+        &self,
+        run: &Run,
+        views: &[View],
+        report: &mut VerifyReport,
+        topics: &mut Topics,
+        progress: &(dyn Fn(u64, u64) + Sync),
+    ) -> Result<()> {
+        let total: u64 = views.iter().map(|view| view.collection.ledger.position().end_seq).sum();
+        let mut done = 0;
+        for view in views {
+            if report.interrupted.is_some() {
+                report.not_checked.push(format!(
+                    "{}: the run was interrupted before this collection",
+                    view.descriptor.name
+                ));
+                continue;
+            }
+            let before = report.not_checked.len();
+            let verified = self
+                .verify_collection(view, run, report, &|leaves| progress(done + leaves, total))?;
+            done += view.collection.ledger.position().end_seq;
+            let added = report.not_checked[before..].iter();
+            topics.extend(added.map(|line| (line.clone(), verified.name.clone())));
+            report.collections.push(verified);
+        }
+        Ok(())
+    }
+
+    /// Whether this process has the database open for writing.
+    pub(crate) fn writes_live(&self) -> bool {
+        !self.shard.env.read_only
+    }
+}
+
+#[cfg(test)]
+#[cfg(not(explored))]
+mod tests;

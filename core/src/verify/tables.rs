@@ -1,0 +1,317 @@
+//! Compares a collection's manifest, tables and indexes with its ledger, without holding them in memory.
+//! Both sides add up a hash of (key, revision, sequence number) per record, in any order. Only if
+//! the sums differ are the entries looked up one by one, to report the wrong ones.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::archive::is_object;
+use crate::collection::Status;
+use crate::error::Result;
+use crate::host::parallel::Workers;
+use crate::host::supervision;
+use crate::host::sync::atomic::Ordering;
+use crate::ledger::StoredLeaf;
+use crate::lsm::manifest::MANIFEST_NAME;
+use crate::lsm::{EntryRef, Manifest, TableSet};
+use crate::proof::{Erasures, LeafKind};
+use crate::shard::state::View;
+use crate::verify::{Fault, Verification, VerifyReport, indexes, is_damage, of_error};
+
+/// Limit of faults that name single table entries.
+pub(crate) const ENTRY_FAULTS_MAX: usize = 20;
+
+/// An order-independent sum over (key, revision, sequence number).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Fingerprint {
+    sum: u128,
+    pub count: u64,
+}
+
+impl Fingerprint {
+    pub fn add(&mut self, key: &[u8], rank: u64, seq: u64) {
+        // Two short hashes take less time than one that is fed in parts.
+        let parts =
+            [xxh3_128(key), u128::from(rank) << 64 | u128::from(seq)].map(u128::to_le_bytes);
+        self.merge(Fingerprint { sum: xxh3_128(parts.as_flattened()), count: 1 });
+    }
+
+    /// Adds the entries of another sum.
+    pub fn merge(&mut self, other: Fingerprint) {
+        self.sum = self.sum.wrapping_add(other.sum);
+        self.count += other.count;
+    }
+}
+
+impl Verification<'_> {
+    /// Checks that the manifest on disk matches the tables in use, and that there are no other
+    /// table files.
+    pub(crate) fn verify_manifest(
+        &self,
+        view: &View,
+        faults: &mut Vec<Fault>,
+        report: &mut VerifyReport,
+    ) -> Result<()> {
+        let collection = &view.collection;
+        let path = collection.dir.join(MANIFEST_NAME);
+        let fault = |what: &str| Fault::of_file(view, path.clone(), None, what.to_owned());
+        let work = collection.table_work.lock();
+        let purged = view.descriptor.status == Status::Purged;
+        // A purge first records its status. The new manifest is written last, under this lock.
+        let under_way = match self.writes_live() {
+            true => !collection.purged.load(Ordering::Acquire),
+            false => !self.database.is_untouched(),
+        };
+        match Manifest::load(&self.shard.env.pool, &collection.dir, collection.id.0) {
+            Err(error) => faults.push(of_error(&view.descriptor.name, &path, error)?),
+            // The writer replaces the manifest with each flush and each compaction.
+            Ok(Some(_)) if self.shard.env.beside_writer => {}
+            Ok(None) if purged && under_way => {
+                report
+                    .not_checked
+                    .push(format!("{}: it is being purged", collection.dir.display()));
+            }
+            Ok(None) if work.manifest.watermark_seq > 0 || purged => {
+                faults.push(fault("the manifest is missing"));
+            }
+            Ok(Some(stored))
+                if (&stored.tables, &stored.indexes)
+                    != (&work.manifest.tables, &work.manifest.indexes) =>
+            {
+                faults.push(fault("the manifest names other tables than those in use"));
+            }
+            Ok(_) => {}
+        }
+        if self.writes_live() || self.shard.env.beside_writer {
+            return Ok(());
+        }
+        let vfs = &self.shard.env.host.vfs;
+        let own = vfs.list(&collection.dir).unwrap_or_default();
+        let is_unnamed = |name: &str| {
+            let number = collection.files.number(name);
+            number
+                .is_some_and(|number| work.manifest.tables.iter().all(|meta| meta.number != number))
+        };
+        let own = own.iter().filter(|entry| is_unnamed(&entry.name));
+        let mut unnamed: Vec<PathBuf> = own.map(|entry| collection.dir.join(&entry.name)).collect();
+        let of_indexes = vfs.list(&collection.dir.join("indexes")).unwrap_or_default();
+        let names = of_indexes.into_iter().map(|entry| entry.name);
+        unnamed.extend(indexes::unnamed_files(view, &work.manifest, names));
+        if self.database.is_untouched()
+            && !unnamed.is_empty()
+            && vfs
+                .list(&collection.dir)
+                .is_ok_and(|own| own.iter().all(|e| e.name != MANIFEST_NAME))
+        {
+            faults.push(fault("the manifest is missing"));
+        }
+        // After a crash, a table may exist that was not yet added to the manifest. A power loss can
+        // restore a removed table, even after a clean close.
+        report.not_checked.extend(unnamed.iter().map(|path| {
+            format!("{}: no manifest names it; the next open removes it", path.display())
+        }));
+        Ok(())
+    }
+}
+
+/// What the entries of some tables must be.
+pub(crate) trait Rules: Sync {
+    /// What a fault says about a wrong entry.
+    const WRONG: &'static str;
+
+    /// What a fault says if the numbers of entries differ, but no wrong entry was found.
+    fn difference(&self, found: u64, expected: u64) -> String;
+
+    /// Whether this is an entry of a record, and not a mark of the engine.
+    fn is_of_record(&self, _entry: &EntryRef<'_>) -> bool {
+        true
+    }
+
+    /// Whether the record was erased before the check began. Its entries may remain or not.
+    fn is_erased(&self, _seq: u64) -> bool {
+        false
+    }
+
+    /// Whether the entry matches its record in the ledger. Sets `is_explained` if the record explains why the sums
+    /// differ.
+    fn is_right(&self, view: &View, entry: &EntryRef<'_>, is_explained: &mut bool) -> Result<bool>;
+}
+
+/// The tables that map the keys of a collection, and the expected sum over their entries.
+pub(crate) struct KeyCheck<'v> {
+    view: &'v View,
+    tables: Arc<TableSet>,
+    watermark_seq: u64,
+    expected: Fingerprint,
+    /// The erased records, if keys are personal. Their entries may still be in tables.
+    erasures: Option<Arc<Erasures>>,
+    /// The first records whose leaves contain a personal key, or lack a key that is not personal.
+    misplaced: Vec<u64>,
+}
+
+impl<'v> KeyCheck<'v> {
+    /// Begins before the leaves are read. The caller must prevent changes of the manifest meanwhile.
+    pub fn new(view: &'v View, watermark_seq: u64) -> Self {
+        let collection = &view.collection;
+        let erasures = collection.has_personal_keys.then(|| collection.erasures.load_full());
+        let tables = collection.tables.load_full();
+        let expected = Fingerprint::default();
+        KeyCheck { view, tables, watermark_seq, expected, erasures, misplaced: Vec::new() }
+    }
+
+    /// Adds the next leaf.
+    pub fn add_leaf(&mut self, leaf: &StoredLeaf) {
+        let shows_key = leaf.key.is_some() && !leaf.is_key_in_body;
+        if leaf.kind == LeafKind::Record
+            && shows_key == self.view.collection.has_personal_keys
+            && self.misplaced.len() < ENTRY_FAULTS_MAX
+        {
+            self.misplaced.push(leaf.seq);
+        }
+        if let (LeafKind::Record, Some(key), true) =
+            (leaf.kind, &leaf.key, leaf.seq < self.watermark_seq)
+        {
+            let rank = self.view.collection.rank(leaf.revision.unwrap_or(1), leaf.seq);
+            self.expected.add(key, rank, leaf.seq);
+        }
+    }
+
+    /// Compares the tables with the added leaves, which are those from `from_seq` on. Returns the number of entries.
+    pub fn finish(self, from_seq: u64, workers: &Workers, faults: &mut Vec<Fault>) -> Result<u64> {
+        let collection = &self.view.collection;
+        let what = match collection.has_personal_keys {
+            true => "the leaf contains the key, although the keys of the collection are personal",
+            false => "the leaf lacks the key, although the keys of the collection are not personal",
+        };
+        let fault = |seq: &u64| {
+            Fault::of_file(self.view, collection.dir.clone(), Some(*seq), what.to_owned())
+        };
+        faults.extend(self.misplaced.iter().map(fault));
+        compare(self.view, &self, Some(self.expected), from_seq, &self.tables, workers, faults)
+    }
+}
+
+impl Rules for KeyCheck<'_> {
+    const WRONG: &'static str = "an entry of the table does not match the record in the ledger";
+
+    fn difference(&self, found: u64, expected: u64) -> String {
+        format!(
+            "the tables have {found} entries, but the ledger has {expected} records below their watermark"
+        )
+    }
+
+    fn is_erased(&self, seq: u64) -> bool {
+        self.erasures.as_ref().is_some_and(|erasures| erasures.contains(seq))
+    }
+
+    fn is_right(&self, view: &View, entry: &EntryRef<'_>, is_explained: &mut bool) -> Result<bool> {
+        let collection = &view.collection;
+        if collection.has_personal_keys && collection.is_erased(entry.seq) {
+            *is_explained |= !self.is_erased(entry.seq);
+            return Ok(true);
+        }
+        let leaf = collection.ledger.read_leaf(entry.seq)?;
+        let is_same = |leaf: StoredLeaf| {
+            let rank = leaf.revision.map(|revision| collection.rank(revision, leaf.seq));
+            leaf.key.as_deref() == Some(entry.key) && rank == Some(entry.rank)
+        };
+        Ok(leaf.is_some_and(is_same))
+    }
+}
+
+/// The result of reading one table.
+#[derive(Default)]
+struct ReadTable {
+    /// The sum over the entries that are compared.
+    sum: Fingerprint,
+    /// The number of all entries of records.
+    count: u64,
+    fault: Option<Fault>,
+}
+
+/// Reads all tables and compares the entries of records from `from_seq` on with `expected`, the sum that the ledger
+/// gives. Without it, they are only read. Returns the number of entries.
+pub(crate) fn compare<R: Rules>(
+    view: &View,
+    rules: &R,
+    expected: Option<Fingerprint>,
+    from_seq: u64,
+    tables: &TableSet,
+    workers: &Workers,
+    faults: &mut Vec<Fault>,
+) -> Result<u64> {
+    let read = workers.map_each(tables.tables(), |table| {
+        let mut read = ReadTable::default();
+        let checked = table.verify(&mut |entry| {
+            supervision::check()?;
+            if rules.is_of_record(&entry) {
+                read.count += 1;
+                if entry.seq >= from_seq && !rules.is_erased(entry.seq) {
+                    read.sum.add(entry.key, entry.rank, entry.seq);
+                }
+            }
+            Ok(())
+        });
+        let fault =
+            checked.err().map(|error| of_error(&view.descriptor.name, &table.path(), error));
+        Ok(ReadTable { fault: fault.transpose()?, ..read })
+    })?;
+    let is_readable = read.iter().all(|table| table.fault.is_none());
+    let count = read.iter().map(|table| table.count).sum();
+    let mut sum = Fingerprint::default();
+    for table in read {
+        sum.merge(table.sum);
+        faults.extend(table.fault);
+    }
+    if let Some(expected) = expected.filter(|expected| is_readable && sum != *expected) {
+        name_faults(view, rules, (sum, expected), tables, faults)?;
+    }
+    Ok(count)
+}
+
+/// Called when the tables are readable but their sum differs. Compares single entries with the
+/// ledger to report the wrong ones.
+fn name_faults<R: Rules>(
+    view: &View,
+    rules: &R,
+    (sum, expected): (Fingerprint, Fingerprint),
+    tables: &TableSet,
+    faults: &mut Vec<Fault>,
+) -> Result<()> {
+    // The sum lacks the leaves of a lost object, and each entry would cost a request.
+    if faults.iter().any(|fault| is_object(&fault.file)) {
+        return Ok(());
+    }
+    let before = faults.len();
+    let mut has_damaged_leaf = false;
+    let mut is_explained = false;
+    for table in tables.tables() {
+        table.verify(&mut |entry| {
+            if faults.len() - before >= ENTRY_FAULTS_MAX || !rules.is_of_record(&entry) {
+                return Ok(());
+            }
+            match rules.is_right(view, &entry, &mut is_explained) {
+                // The check of the ledger reports damaged leaves.
+                Err(error) if is_damage(&error) => has_damaged_leaf = true,
+                Err(error) => return Err(error),
+                Ok(true) => {}
+                // The sequence number names the record. Its key would show data to callers that may only verify.
+                Ok(false) => {
+                    let path = table.path();
+                    let what = R::WRONG.to_owned();
+                    faults.push(Fault::of_file(view, path, Some(entry.seq), what));
+                }
+            }
+            Ok(())
+        })?;
+    }
+    // The tables may have entries of damaged leaves, which the sum of the ledger lacks.
+    is_explained |= has_damaged_leaf && before > 0;
+    if faults.len() == before && !is_explained {
+        let what = rules.difference(sum.count, expected.count);
+        faults.push(Fault::of_file(view, view.collection.dir.join(MANIFEST_NAME), None, what));
+    }
+    Ok(())
+}

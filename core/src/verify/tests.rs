@@ -1,0 +1,94 @@
+//! Which faults of a verification count as damage.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use super::{Fault, VerifyOptions, VerifyReport};
+use crate::disk::simulated::SimDisk;
+use crate::error::Error;
+use crate::host::Host;
+use crate::host::simulated::SimClock;
+use crate::shard::background::departed::has_no_trace_of;
+use crate::shard::background::jobs::{Thread, run_round};
+use crate::shard::placement::moving::{MoveSource, Order};
+use crate::{Options, doc};
+
+#[test]
+fn the_files_of_a_collection_that_has_moved_away_are_not_listed_as_damaged() {
+    let host = Host::simulated(Arc::new(SimDisk::new()), SimClock::new(0), 1);
+    let db = Options::new().host(host).open("/db").unwrap();
+    let database = db.database();
+    let shard = &db.database().shard;
+    let [kept, moved] = ["kept", "moved"].map(|name| {
+        db.create_collection(name, Default::default()).unwrap().insert(doc! {}).unwrap();
+        shard.snapshot().by_name(name).unwrap().clone()
+    });
+    let order = Order { id: moved.collection.id, stamp: 1 };
+    MoveSource(shard).stop(order, &moved.descriptor).unwrap();
+    MoveSource(shard).forget(order).unwrap();
+
+    let files = [kept, moved].map(|view| view.collection.dir.join("blockchain_000001.dat"));
+    let faults = files.iter().map(|file| Fault::new(file, "the file is missing")).collect();
+    let report = VerifyReport { faults, ..VerifyReport::default() };
+    let damages = shard.env.pool.damages();
+    let listed = || -> Vec<PathBuf> { damages.list().into_iter().map(|it| it.file).collect() };
+    let check = || {
+        database.note_damages(&report);
+        assert_eq!(listed(), files[..1]);
+        // Other readers note every damaged file, and a worker removes this one from the list.
+        damages.note(&Error::corrupt(&files[1], 0, "the file is missing"));
+        run_round(shard, Thread::Tables, &crate::host::cancel::CancelFlag::default()).unwrap();
+        assert_eq!(listed(), files[..1]);
+    };
+    // At first the collection has the status `moved`. After its deletion, the shard does not know it.
+    check();
+    shard.run_background().unwrap();
+    assert!(has_no_trace_of(shard, order.id));
+    check();
+}
+
+#[test]
+fn a_checkpoint_of_a_lost_collection_is_a_fault_but_no_damage() {
+    let disk = SimDisk::new();
+    let open = |disk: &SimDisk, seed| {
+        let host = Host::simulated(Arc::new(disk.clone()), SimClock::new(0), seed);
+        Options::new().host(host).open("/db").unwrap()
+    };
+    let first = open(&disk, 1);
+    first.verifier_key().unwrap();
+    first.close().unwrap();
+    let older = open(&disk.process_crash_image(), 2);
+    let newer = open(&disk, 3);
+    let lost = newer.create_collection("lost", Default::default()).unwrap();
+    let options = VerifyOptions { against: Some(lost.checkpoint().unwrap()), ..Default::default() };
+    let report = older.database().verify(&options, &|_, _| {}).unwrap();
+    assert!(
+        report.faults.iter().any(|fault| fault.what.contains("which is missing")),
+        "{report:?}"
+    );
+    assert_eq!(older.database().shard.env.pool.damages().list(), []);
+}
+
+#[test]
+fn a_checkpoint_that_contradicts_a_log_is_a_fault_but_no_damage() {
+    let disk = SimDisk::new();
+    let open = |disk: &SimDisk, seed| {
+        let host = Host::simulated(Arc::new(disk.clone()), SimClock::new(0), seed);
+        Options::new().host(host).open("/db").unwrap()
+    };
+    let first = open(&disk, 1);
+    first.create_collection("a", Default::default()).unwrap().checkpoint().unwrap();
+    first.close().unwrap();
+    let older = open(&disk.process_crash_image(), 2);
+    let newer = open(&disk, 3);
+    newer.collection("a").insert(doc! {}).unwrap();
+    let against = Some(newer.collection("a").checkpoint().unwrap());
+    let options = VerifyOptions { against, ..Default::default() };
+    // At first the log is too short. Then it has other leaves.
+    for _ in 0..2 {
+        assert!(!older.database().verify(&options, &|_, _| {}).unwrap().is_clean());
+        assert_eq!(older.database().shard.env.pool.damages().list(), []);
+        older.collection("a").insert(doc! {}).unwrap();
+        older.collection("a").checkpoint().unwrap();
+    }
+}

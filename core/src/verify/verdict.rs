@@ -1,0 +1,197 @@
+//! Adds up the findings of a verification to its [`Assessment`].
+
+use crate::error::{Reason, Result};
+use crate::proof::Standing::{Claimed, Failed, Open, Proven};
+use crate::proof::answer::is_answer;
+use crate::proof::{Assessment, RemovalKind, Requirement};
+use crate::verify::claims::{ACCEPTANCE, DATABASE, EXPECT};
+use crate::verify::{Fault, VerifyOptions, VerifyReport};
+
+/// The number of collections that a sentence names.
+const NAMED_MAX: usize = 5;
+
+/// The source of a report.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ReportSource {
+    /// This process has read the files.
+    Folder,
+    /// This process has read the logs that a server has sent.
+    Logs,
+    /// A server has read its files, and has sent the report.
+    Server,
+}
+
+impl VerifyReport {
+    /// Sets `assessment` from the other fields. It keeps the warnings that the run has added.
+    pub(crate) fn assess(&mut self, options: &VerifyOptions, source: ReportSource) -> Result<()> {
+        let mut verdict = Assessment::default();
+        let own = if source == ReportSource::Server { Claimed } else { Proven };
+        let mut failed: Vec<&str> = Vec::new();
+        for fault in &self.faults {
+            let topic = topic_of(fault, options);
+            if !failed.contains(&topic) {
+                failed.push(topic);
+                verdict.require(topic, Failed, fault.what.as_str());
+            }
+        }
+        if let Some(at) = &self.interrupted {
+            verdict.require(
+                "records",
+                Open,
+                format!("the run was interrupted in {:?}", at.collection),
+            );
+        }
+        if let Some(it) = &self.not_compared {
+            verdict.require(
+                "history",
+                Open,
+                format!("not compared: {}: {}", it.collection, it.what),
+            );
+        }
+        // A contradiction can hide others, so nothing is called proven next to it.
+        if verdict.requirements.is_empty() {
+            self.add_proofs(&mut verdict, options, source)?;
+        }
+        let removals = || self.collections.iter().flat_map(|it| &it.removals.0);
+        let count = |kind| {
+            removals()
+                .filter(|it| it.kind == kind)
+                .fold(0_u64, |sum, it| sum.saturating_add(it.records))
+        };
+        if removals().next().is_some() {
+            let [erased, expired, purged] =
+                [RemovalKind::Erased, RemovalKind::Expired, RemovalKind::Purged].map(count);
+            let text = format!(
+                "records without a document: {erased} erased, {expired} expired, {purged} purged"
+            );
+            verdict.limit("erasures", own, text);
+        }
+        // A server must not add sentences to the verdict of its client.
+        let earlier = std::mem::take(&mut self.assessment.requirements);
+        let is_finding =
+            |it: &Requirement| it.is_warning || ["retention", "restores"].contains(&&*it.topic);
+        for warning in
+            earlier.into_iter().filter(|it| is_finding(it) && source != ReportSource::Server)
+        {
+            if !verdict.requirements.contains(&warning) {
+                verdict.requirements.push(warning);
+            }
+        }
+        self.assessment = verdict;
+        Ok(())
+    }
+
+    /// Adds what a complete run without faults has shown.
+    fn add_proofs(
+        &self,
+        verdict: &mut Assessment,
+        options: &VerifyOptions,
+        source: ReportSource,
+    ) -> Result<()> {
+        match source {
+            ReportSource::Folder => {
+                verdict.require("files", Proven, "the files have the stored hashes")
+            }
+            ReportSource::Logs => verdict.require(
+                "records",
+                Proven,
+                "the records that the server has sent are genuine and unchanged",
+            ),
+            ReportSource::Server => {
+                let text = "the server says that its files have no fault; give a verifier key to check its logs in this process";
+                verdict.mention("files", Claimed, text);
+                verdict.requirements.iter_mut().for_each(|it| it.is_required = true);
+            }
+        }
+        if !options.has_evidence() {
+            return Ok(());
+        }
+        if options.verifier_keys.is_none() {
+            verdict.limit(
+                "signature",
+                Open,
+                "no verifier key was given, so the keys of the database were trusted",
+            );
+        } else if self.collections.iter().any(|it| it.signed_size.is_some())
+            && self.assessment.warnings().all(|it| it.topic != "signature" || !it.is_required)
+        {
+            verdict.require("signature", Proven, "the verifier keys have signed the data");
+        }
+        let claims = options.claims()?;
+        match claims.iter().filter(|it| it.argument != EXPECT).count() {
+            0 if claims.is_empty() => verdict.mention(
+                "history",
+                Open,
+                "nothing is remembered of earlier runs, so an older copy of the database would pass too; `blockdb auditor init` makes a folder that remembers",
+            ),
+            0 => {}
+            _ if self.assessment.requirements.iter().any(|it| it.topic == ACCEPTANCE) => {}
+            _ if self.assessment.requirements.iter().any(|it| it.topic == DATABASE) => verdict
+                .require(
+                    "history",
+                    Proven,
+                    "the logs agree with the kept checkpoints of this database",
+                ),
+            1 => verdict.require("history", Proven, "the log agrees with the kept checkpoint"),
+            count => verdict.require(
+                "history",
+                Proven,
+                format!("the logs agree with the {count} kept checkpoints"),
+            ),
+        }
+        match options.expect.as_deref().map(is_answer) {
+            Some(true) => verdict.require(
+                "completeness",
+                Proven,
+                "the log gives the same result, and its statement was audited",
+            ),
+            Some(false) => verdict.require("receipt", Proven, "its record is in the log"),
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// Adds the warnings of the signed checkpoint of a log. A run over all collections names the drops itself, and kept
+    /// checkpoints expose them.
+    pub(crate) fn assess_note(&mut self, options: &VerifyOptions, note: &str) {
+        let Some(keys) = &options.verifier_keys else { return };
+        self.assessment.signers(keys, note);
+        if options.collection.is_some() && options.against.is_none() {
+            self.assessment.predecessor(keys, note);
+        }
+    }
+
+    /// Warns of the live collections that the caller's keys have not signed.
+    pub(crate) fn warn_of_unsigned(&mut self) {
+        let unsigned = self
+            .collections
+            .iter()
+            .filter(|it| it.status == "live" && it.leaves > 0 && it.signed_size.is_none());
+        let names: Vec<&str> = unsigned.map(|it| &*it.name).collect();
+        if !names.is_empty() {
+            let more = if names.len() > NAMED_MAX { " and more" } else { "" };
+            let names = names[..names.len().min(NAMED_MAX)].join(", ");
+            let text =
+                format!("no signature of the verifier keys covers the logs of {names}{more}");
+            self.assessment.mention("signature", Open, text);
+        }
+    }
+
+    /// The report as a server sends it to a client that checks nothing itself. Everything that the server has proven is its claim.
+    #[doc(hidden)]
+    pub fn into_claim(mut self) -> Self {
+        let proven = self.assessment.requirements.iter_mut().filter(|it| it.standing == Proven);
+        proven.for_each(|it| it.standing = Claimed);
+        self
+    }
+}
+
+fn topic_of(fault: &Fault, options: &VerifyOptions) -> &'static str {
+    match options.expect.as_deref().filter(|_| fault.file.as_os_str() == EXPECT) {
+        _ if fault.reason == Some(Reason::InvalidSignature) => "signature",
+        Some(bytes) if is_answer(bytes) => "completeness",
+        Some(_) => "receipt",
+        None if fault.is_of_argument() => "history",
+        None => "records",
+    }
+}
