@@ -7,23 +7,68 @@
 use std::path::{Path, PathBuf};
 
 /// The modules of `core/src` in order. All of them may use `limits.rs` and the verifier.
-const ENGINE: [&str; 16] = [
+const ENGINE: &[&str] = &[
     "host",
     "disk",
-    "log",
-    "table",
+    "archive",
+    "wal",
+    "lsm",
     "ledger",
     "maps",
+    "schema",
+    "query",
     "collection",
     "shard",
     "transaction",
     "database",
+    "erasure",
+    "backup",
+    "verify",
     "access",
-    "cluster",
+    "raft",
+    "released",
     "api",
-    "groups",
+    "checker",
+    "client",
+    "embedded",
+    "sharding",
     "hosting",
     "schedules",
+];
+
+/// The layers of `core/src/shard` in order. The parts of one layer may use each other. The struct `Shard` has a field for most
+/// later parts, and they add methods to it. This test sees paths, and not the calls of such methods.
+const SHARD: &[&[&str]] = &[
+    &["operations"],
+    &["trace"],
+    &["epoch"],
+    &["member"],
+    &["environment"],
+    &["sessions"],
+    // The data: log entries, open collections, and the snapshots that readers use.
+    &[
+        "entry",
+        "prepared",
+        "pending",
+        "index",
+        "columns",
+        "maps",
+        "open_collection",
+        "state",
+        "read",
+    ],
+    &["restart_point"],
+    &["Shard"],
+    // The path of a write, up to the log.
+    &["commit", "replica", "placement", "two_phase"],
+    &["context"],
+    // The work that loads, writes, repairs and deletes the files of collections.
+    &["opening", "load", "derived", "background", "erasure", "repair"],
+    &["apply"],
+    &["clock"],
+    &["signing"],
+    &["archive"],
+    &["incarnation"],
 ];
 
 /// The folders of `server/src` in order. All of them may use the files next to them, which hold the shared state.
@@ -41,10 +86,43 @@ const SERVER: [&str; 11] = [
     "setup",
 ];
 
-/// The only uses of a later module. A host includes a file system, the tests of locks explore thread schedules, and each
-/// job checks its own settings.
-const EXCEPTIONS: [(&str, &str); 3] =
-    [("host", "disk"), ("transaction", "schedules"), ("config", "jobs")];
+/// An allowed use of a later module.
+#[derive(Debug)]
+struct Exception {
+    /// The file or folder that has the use.
+    user: &'static str,
+    /// The path that it may use, with everything below it.
+    used: &'static str,
+}
+
+const ENGINE_EXCEPTIONS: &[Exception] = &[
+    // A host includes a file system.
+    Exception { user: "host", used: "disk" },
+    // The pool of open files hands the archive to the ledgers. It never calls it.
+    Exception { user: "disk/pool.rs", used: "archive::Archive" },
+    // The tests of locks explore thread schedules.
+    Exception { user: "transaction/locks/tests", used: "schedules" },
+    // A database stores which backups run, reports their schedule, and lets a cluster back up its other groups.
+    Exception { user: "database/mod.rs", used: "backup::BackupActivity" },
+    Exception { user: "database/stats.rs", used: "backup::schedule::ScheduledBackups" },
+    Exception { user: "database/others.rs", used: "backup" },
+    // The one description of an operation includes how the embedded engine runs it.
+    Exception { user: "api/operation", used: "embedded" },
+    // Programs use parts of both engines through aliases in `api`.
+    Exception { user: "api/mod.rs", used: "client" },
+    Exception { user: "api/mod.rs", used: "embedded" },
+];
+
+/// The facts about a collection include its earlier descriptors, which are in the system collection of the shard.
+const SHARD_EXCEPTIONS: &[Exception] = &[Exception { user: "maps/facts.rs", used: "Shard" }];
+
+const SERVER_EXCEPTIONS: &[Exception] = &[
+    // Each job checks its own settings.
+    Exception { user: "config", used: "jobs" },
+    // The queue of inserts is tested through both protocols.
+    Exception { user: "requests/inserts/tests.rs", used: "http" },
+    Exception { user: "requests/inserts/tests.rs", used: "grpc" },
+];
 
 const FILES_PER_FOLDER_MAX: usize = 25;
 
@@ -76,40 +154,101 @@ fn files_of(source: &Path, module: &str) -> Vec<PathBuf> {
     let mut files: Vec<PathBuf> = folders.iter().flat_map(|folder| entries(folder).0).collect();
     files.push(folder.with_extension("rs"));
     files.retain(|file| file.is_file() && name_of(file).ends_with(".rs"));
-    assert!(!files.is_empty(), "{} has no module {module}", source.display());
+    let is_type = module.starts_with(char::is_uppercase);
+    assert!(is_type || !files.is_empty(), "{} has no module {module}", source.display());
     files
 }
 
-/// The first names of the paths that begin with `crate::`, each with the number of its line. Comments are left out.
-fn used_modules(text: &str) -> Vec<(usize, &str)> {
-    let mut used = Vec::new();
-    for (index, line) in text.lines().enumerate() {
-        let code = line.split("//").next().unwrap_or_default();
-        for path in code.split("crate::").skip(1) {
-            let name = path.split(|c: char| !c.is_alphanumeric() && c != '_').next();
-            used.push((index + 1, name.unwrap_or_default()));
+/// The paths at the start of `text`. A list in braces gives a path for each of its items.
+fn leading_paths(text: &str) -> Vec<String> {
+    let end = text.find(|c: char| !c.is_alphanumeric() && c != '_' && c != ':');
+    let (path, rest) = text.split_at(end.unwrap_or(text.len()));
+    if !rest.starts_with('{') {
+        return vec![path.to_owned()];
+    }
+    let mut items = Vec::new();
+    let mut depth = 0;
+    for (offset, character) in rest.char_indices() {
+        match character {
+            '{' => depth += 1,
+            '}' if depth == 1 => break,
+            '}' => depth -= 1,
+            _ => {}
+        }
+        if depth == 1 && matches!(character, '{' | ',') {
+            items.extend(leading_paths(rest[offset + 1..].trim_start()));
         }
     }
+    items.iter().filter(|item| !item.is_empty()).map(|item| format!("{path}{item}")).collect()
+}
+
+/// The paths that begin with `prefix`, without it. Comments are left out.
+fn used_paths(text: &str, prefix: &str) -> Vec<String> {
+    let lines = text.lines().map(|line| line.split("//").next().unwrap_or_default());
+    let code = lines.collect::<Vec<_>>().join("\n");
+    code.split(prefix).skip(1).flat_map(leading_paths).collect()
+}
+
+/// Whether `path` is `outer` or an item below it.
+fn is_within(path: &str, outer: &str) -> bool {
+    path.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
+}
+
+/// The paths below the module `root` that a file uses, also through `super`. `file` is relative to the folder of `root`.
+fn uses_below(root: &str, file: &Path, text: &str) -> Vec<String> {
+    let depth = file.iter().filter(|name| *name != "mod.rs").count();
+    let mut used = used_paths(text, &format!("{root}::"));
+    used.extend(used_paths(without_tests(text), &"super::".repeat(depth)));
     used
 }
 
-/// Checks that `order` lists all folders of `source`, and that none of them uses a later one.
-fn check_order(source: &Path, order: &[&str]) {
+/// A source without the unit tests at its end.
+fn without_tests(text: &str) -> &str {
+    text.split("\nmod tests {").next().unwrap_or_default()
+}
+
+fn is_test(file: &Path) -> bool {
+    file.iter().any(|name| name == "tests" || name == "tests.rs")
+}
+
+/// Checks that `layers` list all folders of `source`, that none of them uses a later layer, and that each exception is needed.
+/// `uses` returns the paths in a file.
+fn check_layers(
+    source: &Path,
+    layers: &[&[&str]],
+    exceptions: &[Exception],
+    uses: fn(&Path, &str) -> Vec<String>,
+) {
     let mut faults = Vec::new();
-    for folder in entries(source).1.iter().filter(|folder| !order.contains(&name_of(folder))) {
+    let listed = layers.concat();
+    for folder in entries(source).1.iter().filter(|folder| !listed.contains(&name_of(folder))) {
         faults.push(format!("{} is not listed in this test", folder.display()));
     }
-    for (place, module) in order.iter().enumerate() {
-        for file in files_of(source, module) {
+    let mut unneeded: Vec<&Exception> = exceptions.iter().collect();
+    for (index, layer) in layers.iter().enumerate() {
+        let later = layers[index + 1..].concat();
+        for file in layer.iter().flat_map(|module| files_of(source, module)) {
             let text = std::fs::read_to_string(&file).expect("a source file can be read");
-            for (line, used) in used_modules(&text) {
-                if order[place + 1..].contains(&used) && !EXCEPTIONS.contains(&(*module, used)) {
-                    faults.push(format!("{}:{line} uses the later {used}", file.display()));
+            let inner = file.strip_prefix(source).expect("the file is below the folder");
+            for used in uses(inner, &text) {
+                let allows =
+                    |it: &Exception| inner.starts_with(it.user) && is_within(&used, it.used);
+                unneeded.retain(|it| !allows(it));
+                let is_later = later.iter().any(|module| is_within(&used, module));
+                if is_later && !exceptions.iter().any(allows) {
+                    faults.push(format!("{} uses the later {used}", file.display()));
                 }
             }
         }
     }
+    faults.extend(unneeded.iter().map(|exception| format!("{exception:?} is not needed")));
     assert!(faults.is_empty(), "the modules are not in order:\n{}", faults.join("\n"));
+}
+
+/// Checks the top modules of a crate, with their tests. Each module is a layer of its own.
+fn check_order(source: &Path, order: &[&str], exceptions: &[Exception]) {
+    let layers: Vec<&[&str]> = order.chunks(1).collect();
+    check_layers(source, &layers, exceptions, |file, text| uses_below("crate", file, text));
 }
 
 /// The folders `src` of all crates below `folder`, also of other workspaces.
@@ -129,23 +268,55 @@ fn sources_of_crates(folder: &Path) -> Vec<PathBuf> {
 
 #[test]
 fn a_module_uses_only_modules_that_are_listed_before_it() {
-    check_order(&project().join("core/src"), &ENGINE);
+    check_order(&project().join("core/src"), ENGINE, ENGINE_EXCEPTIONS);
+}
+
+#[test]
+fn the_map_in_the_documentation_lists_the_modules_in_their_order() {
+    let page = std::fs::read_to_string(project().join("docs/internals/architecture.md"));
+    let page = page.expect("the page can be read");
+    let table = page.lines().skip_while(|line| !line.starts_with("| module |"));
+    let table: Vec<&str> = table.take_while(|line| line.starts_with('|')).collect();
+    let listed: Vec<&str> = table.iter().filter_map(|row| row.split('`').nth(1)).collect();
+    assert_eq!(listed, ENGINE);
+    assert!(table.len() <= 30, "a reader must be able to survey the map");
 }
 
 #[test]
 fn a_folder_of_the_server_uses_only_folders_that_are_listed_before_it() {
-    check_order(&project().join("server/src"), &SERVER);
+    check_order(&project().join("server/src"), &SERVER, SERVER_EXCEPTIONS);
 }
 
 #[test]
 fn uses_are_found_in_imports_and_expressions_but_not_in_comments() {
-    let text = "use crate::shard::Shard;\n// crate::api\nf(crate::log::A, $crate::table::B); // crate::api";
-    assert_eq!(used_modules(text), [(1, "shard"), (3, "log"), (3, "table")]);
+    let text =
+        "use crate::shard::Shard;\n// crate::api\nf(crate::wal::A, $crate::lsm::B); // crate::api";
+    assert_eq!(used_paths(text, "crate::"), ["shard::Shard", "wal::A", "lsm::B"]);
+}
+
+#[test]
+fn uses_are_found_in_lists_and_through_super() {
+    let text = "use crate::{\n a::{B, C},\n d,\n};\nuse super::e;\nuse super::super::f;";
+    assert_eq!(uses_below("crate", Path::new("x/y.rs"), text), ["a::B", "a::C", "d", "f"]);
+}
+
+#[test]
+fn a_part_of_the_shard_uses_no_later_layer() {
+    let source = project().join("core/src/shard");
+    for file in entries(&source).0 {
+        let part = name_of(&file).trim_end_matches(".rs");
+        assert!(part == "mod" || SHARD.concat().contains(&part), "{part} is in no layer");
+    }
+    // The tests of a part run a whole shard.
+    check_layers(&source, SHARD, SHARD_EXCEPTIONS, |file, text| match is_test(file) {
+        true => Vec::new(),
+        false => uses_below("crate::shard", file, without_tests(text)),
+    });
 }
 
 #[test]
 fn a_module_of_the_verifier_uses_only_modules_that_are_listed_before_it() {
-    check_order(&project().join("libs/verifier/src"), &["text", "document", "proof"]);
+    check_order(&project().join("libs/verifier/src"), &["text", "document", "proof"], &[]);
 }
 
 #[test]
@@ -212,8 +383,7 @@ fn no_product_code_outside_the_engine_reaches_its_internals() {
         check(&source.with_file_name("Cargo.toml"), features_with_internals);
         for file in folders_from(source).iter().flat_map(|folder| entries(folder).0) {
             let inner = file.strip_prefix(source).expect("the file is below the folder");
-            let is_test = inner.iter().any(|name| name == "tests" || name == "tests.rs");
-            if name_of(&file).ends_with(".rs") && !is_test {
+            if name_of(&file).ends_with(".rs") && !is_test(inner) {
                 check(&file, uses_of_internals);
             }
         }
