@@ -7,7 +7,7 @@ use super::checking::Depth;
 use super::following::RefreshedSegment;
 use super::shelf::Shelf;
 use super::stub::Stub;
-use crate::disk::archive::Archive;
+use crate::archive::Archive;
 use crate::disk::fields::{Field, fields};
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;

@@ -1,8 +1,8 @@
 //! Reads leaves from the newest to the oldest, and converts a range of commit times to sequence numbers.
 
-use crate::collection::query::plan::LedgerRange;
 use crate::error::Result;
 use crate::ledger::{LedgerReader, StoredLeaf};
+use crate::query::plan::LedgerRange;
 use crate::shard::state::View;
 
 /// Number of leaves that are read together.

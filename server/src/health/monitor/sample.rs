@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb::Result;
-use blockdb::hosting::{Hosted, OldestCheck, Sample, Sampling, span};
+use blockdb::hosting::{OldestCheck, Sample, Sampling, span};
 use tokio::time::timeout;
 
 use super::faults::Faults;
@@ -85,7 +85,7 @@ impl Sampler {
                 self.faults.add(&sample.faults, &sample.passes, &running.databases());
                 #[cfg(feature = "console")]
                 for &(id, size) in &sample.passes.covered {
-                    let at_us = Hosted(running.database()).wall_us();
+                    let at_us = running.database().wall_us();
                     running
                         .app
                         .verifications
@@ -145,7 +145,7 @@ impl Sampler {
 mod tests {
     use std::slice::from_ref;
 
-    use blockdb::internals::disk::archive::memory::MemoryStores;
+    use blockdb::internals::archive::memory::MemoryStores;
     use blockdb::internals::shard::operations::Pass;
     use blockdb::{ArchiveSettings, Collection, Db, Durability, Options, Tuning, doc};
 

@@ -1,4 +1,4 @@
-//! Runs the further groups of a node of a cluster. `core/src/groups` has their logic. This module gives it a network
+//! Runs the further groups of a node of a cluster. `core/src/sharding` has their logic. This module gives it a network
 //! and threads, and sends each request of a client to the right group.
 //!
 //! ```text
@@ -24,7 +24,6 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use blockdb::hosting::Hosted;
 use blockdb::hosting::node::groups::Hub;
 use blockdb::hosting::system::Mutex;
 use blockdb::{Code, Db, Result};
@@ -146,7 +145,7 @@ impl Groups {
 
     /// Whether the cluster has further groups, as far as this node knows.
     pub fn exist(&self) -> bool {
-        Hosted(&self.app.engine).status().has_groups
+        self.app.engine.status().has_groups
     }
 
     /// The collections of all groups, if the cluster has further groups.

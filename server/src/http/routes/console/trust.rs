@@ -3,7 +3,7 @@
 
 use axum::http::Method;
 use blockdb::hosting::access::{Needs, Permission};
-use blockdb::hosting::{Hosted, removals_of};
+use blockdb::hosting::removals_of;
 use blockdb::proof::{Assessment, Removals};
 use blockdb::{Code, Error, Result};
 use blockdb_console::inclusion;
@@ -122,14 +122,14 @@ async fn describe(call: Call) -> Answer {
 
 fn trust_of(app: &App, name: &str) -> Result<Trust> {
     app.check("trust", Needs::Sight, name, None)?;
-    let id = Hosted(&app.engine).collection(name)?.id;
+    let id = app.engine.collection(name)?.id;
     // A failure can name storage locations, and the collections of other users.
     let principal = app.caller.as_ref().map(|caller| &caller.guard.principal);
     let is_operator = principal.is_none_or(|it| it.may_everywhere(Permission::Operate));
     let shown = |failure: Option<String>| {
         failure.map(|why| if is_operator { why } else { "an operator can see the reason".into() })
     };
-    let is_local = |place: &str| is_next_to(place, Hosted(&app.engine).dir());
+    let is_local = |place: &str| is_next_to(place, app.engine.dir());
     let backups = app.backups.state().map(|state| Job {
         last: state.last_us,
         failure: shown(state.problem()),
