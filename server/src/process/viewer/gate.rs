@@ -28,8 +28,8 @@ const SESSION: &str = "/console/session";
 /// A ticket in JSON has less than a tenth of this.
 const SESSION_BYTES_MAX: usize = 1024;
 /// The last segments of the paths at which POST only reads.
-const QUESTIONS: [&str; 9] =
-    ["find", "explain", "count", "aggregate", "unusual", "export", "evidence", "period", "verify"];
+const QUESTIONS: [&str; 11] =
+    ["find", "explain", "count", "aggregate", "unusual", "export", "evidence", "period", "verify", "filter", "times"];
 const ADVICE: &str = "open the newest address that the terminal of `blockdb ui` shows";
 
 /// The entry for all requests.
