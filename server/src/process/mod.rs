@@ -385,8 +385,12 @@ fn tell_warnings(config: &Config) {
 
 /// Loads and applies the configuration. An invalid one is logged and changes nothing.
 fn reload(server: &Server, sources: &Sources, logs: &Logs) {
-    let loaded = sources.load().and_then(|config| logs.set_level(&config.log).map(|()| config));
-    let applied = loaded.and_then(|config| server.reconfigure(config));
+    let applied = sources.load().and_then(|config| {
+        // Loading has checked the level. It changes last, so that a refused configuration changes nothing.
+        let log_settings = config.log.clone();
+        let waiting = server.reconfigure(config)?;
+        logs.set_level(&log_settings).map(|()| waiting)
+    });
     let refusal = applied.as_ref().err().map(|error| error.detail().to_owned().into());
     server.running().invalid_settings.store(refusal);
     match applied {
