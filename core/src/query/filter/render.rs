@@ -221,6 +221,7 @@ fn write_condition(target: &Target, test: &Test, out: &mut Vec<u8>) {
             out.push(if element.is_itself { b'a' } else { b'A' });
             write_identity(&element.node, out);
         }
+        // Cursors contain the hash of this text, so a change of the `Debug` output invalidates them.
         Test::Moment(..) | Test::Unfit(_) => order::encode_text(&format!("{test:?}"), false, out),
         Test::Exists(there) => out.push(if *there { b'e' } else { b'm' }),
     }
